@@ -36,8 +36,8 @@ pub mod base {
 mod released;
 #[cfg(not(doc))]
 pub use {sunstar_client as client, sunstar_merge as merge, sunstar_raft as raft};
-// Rustdoc reads these crates from their source. It would spell out every `Self` and type alias of a re-exported
-// crate, and would not test its examples.
+// For rustdoc, include these crates as modules instead of re-exporting them. With a re-export, it would expand every
+// `Self` and type alias, and would not run the doc tests.
 #[cfg(doc)]
 #[path = "client/lib.rs"]
 pub mod client;
@@ -47,7 +47,7 @@ pub mod merge;
 #[cfg(doc)]
 #[path = "raft/lib.rs"]
 pub mod raft;
-// Under rustdoc, `crate::` in the sources of `client` and `raft` means this crate.
+// For rustdoc, the sources of `client` and `raft` are part of this crate, so their `crate::` paths need these.
 #[cfg(doc)]
 use {
     client::{api, core, drivers},
@@ -81,12 +81,12 @@ pub mod commands {
 }
 #[doc(hidden)]
 pub mod planted;
-// Not hidden from clippy, because the lints that require documentation skip hidden modules.
+// `doc(hidden)` is off under clippy, because its missing-documentation lints would skip a hidden module.
 #[cfg(feature = "server")]
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod server;
 
-/// The code of the client's page, compiled as tests.
+/// Compiles the code examples in `docs/client.md` as doctests.
 #[cfg(all(doctest, feature = "tokio"))]
 #[doc = include_str!("../docs/client.md")]
-struct ClientPage;
+struct ClientGuideDoctests;

@@ -1,4 +1,4 @@
-//! The planted bugs of all crates (`base::planted`), for the tools that hunt them.
+//! Lists all crates' deliberate bugs (`base::planted`), for the tools that check that tests catch them.
 
 const BY_CRATE: &[&[&str]] = &[
     sunstar_wal::PLANTED_BUGS,

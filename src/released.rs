@@ -1,4 +1,4 @@
-//! What releases offered in `sunstar::base` and is now elsewhere, under its released names. Nothing is added here.
+//! Re-exports items that have moved out of `sunstar::base` under their old names, for compatibility. Add nothing here.
 
 pub use sunstar_txn::traces;
 
@@ -22,14 +22,14 @@ pub mod stake {
 
 macro_rules! released_bugs {
     ($($name:ident)+) => {
-        /// The planted bugs of release 9cf6eb69. `planted::names` has those of today.
+        /// The deliberate bugs for testing that release 9cf6eb69 had. `planted::names` lists the current ones.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mistake {
             $($name,)+
         }
 
         impl Mistake {
-            /// All of them.
+            /// Every planted bug in this enum.
             pub const ALL: &[Self] = &[$(Self::$name),+];
         }
     };
@@ -62,13 +62,13 @@ released_bugs! {
     KeyspaceIgnoresHolds RunOverHeldSlots HeldRunFrozen BackupIgnoresDecisions MergedRepliesSwapped
 }
 
-/// Whether this process has that bug.
+/// Whether the given deliberate test bug is enabled in this process.
 #[cfg(feature = "planted-bugs")]
 pub fn makes(mistake: Mistake) -> bool {
     sunstar_base::planted::chosen().is_some_and(|name| name == format!("{mistake:?}"))
 }
 
-/// Whether this process has that bug: no.
+/// Always returns false, because this build contains no deliberately planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
 pub const fn makes(_: Mistake) -> bool {
     false

@@ -1,8 +1,8 @@
-//! Carries a node's edits to the shard master, one at a time.
+//! Sends a node's edits of the ACL user table to the shard master, one at a time.
 //!
-//! An edit is applied here, and the whole table is proposed as the successor of the version that it was made from. The
-//! shard master refuses it if another node was faster, and the edit is applied again. So applying a log entry does not
-//! depend on which commands a release knows, and no password reaches a log.
+//! An edit is applied locally, and the whole resulting table is proposed as a compare-and-swap on its version. If
+//! another node changed the table first, the edit is redone on the new table. As only finished tables are logged,
+//! applying a log entry does not depend on which commands a release knows, and no password reaches a log.
 
 use std::collections::VecDeque;
 
@@ -30,7 +30,7 @@ pub type EditAnswer = Result<usize, String>;
 pub struct UsersEditor<A> {
     commands: LookupFn,
     /// Random bytes that become the secret with which nodes log in to each other, if this node stores the first users.
-    node_key_seed: [u8; 32],
+    node_secret_seed: [u8; 32],
     /// The pending edits. The first one is in progress.
     queue: VecDeque<EditJob<A>>,
     /// The sequence number of the last user table that was proposed to the shard master.
@@ -41,8 +41,8 @@ pub struct UsersEditor<A> {
 
 #[derive(Debug)]
 struct EditJob<A> {
-    /// The requester; `None` for an automatic edit that stores the initial password or pre-upgrade settings if they are
-    /// missing.
+    /// Who asked for the edit. `None` if the node makes it by itself, to store the initial password or the settings
+    /// from before an upgrade where those are missing.
     requester: Option<A>,
     author: String,
     edit: Edit,
@@ -68,15 +68,15 @@ enum EditStage {
 #[derive(Debug, PartialEq, Eq)]
 pub enum EditorOutput<A> {
     /// Propose this table, and report the result to [`UsersEditor::handle_result`] under this number.
-    Propose(u64, UserTable),
+    ProposeUsers(u64, UserTable),
     /// An edit has ended.
     Answer(A, EditAnswer),
 }
 
 impl<A> UsersEditor<A> {
-    /// Creates an editor. `node_key_seed` must be cryptographically secure random bytes.
-    pub const fn new(commands: LookupFn, node_key_seed: [u8; 32]) -> Self {
-        Self { commands, node_key_seed, queue: VecDeque::new(), proposal: 0, retry_at: Time(0) }
+    /// Creates an editor. `node_secret_seed` must be cryptographically secure random bytes.
+    pub const fn new(commands: LookupFn, node_secret_seed: [u8; 32]) -> Self {
+        Self { commands, node_secret_seed, queue: VecDeque::new(), proposal: 0, retry_at: Time(0) }
     }
 
     /// Queues an edit.
@@ -84,26 +84,25 @@ impl<A> UsersEditor<A> {
         self.push(Some(requester), author, edit, now);
     }
 
-    /// Queues an edit that stores settings which are in effect but not stored, unless the table has any of them by
-    /// then. Call it repeatedly until they are stored.
-    pub fn auto_store_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
+    /// Queues an edit that saves `settings`, which are in effect but not stored yet, in the cluster's user table. The
+    /// edit is skipped if the table has any of them by then. Call this repeatedly until they are stored.
+    pub fn store_unstored_settings(&mut self, settings: ClusterSettings, acl: &Acl, now: Time) {
         let is_current = acl.users_freshness() == Freshness::Current;
         if self.queue.is_empty() && now >= self.retry_at && is_current {
             self.retry_at = now + EDIT_TIMEOUT;
-            self.push(None, "the upgrade".to_owned(), Edit::Configure(settings), now);
+            self.push(None, "the upgrade".to_owned(), Edit::ConfigSet(settings), now);
         }
     }
 
     /// Handles the shard master's result for a proposal. An error means that it was not and will not be applied.
     pub fn handle_result(&mut self, attempt: u64, answer: Result<(), String>, now: Time) {
+        use EditStage::{Done, Proposed, Waiting};
         if let Some(job) = self.queue.front_mut().filter(|_| attempt == self.proposal)
-            && let EditStage::Proposed { deleted_users, .. } = job.stage
+            && let Proposed { deleted_users, .. } = job.stage
         {
             job.stage = match answer {
-                Ok(()) => EditStage::Done(deleted_users),
-                Err(last_error) => {
-                    EditStage::Waiting { not_before: now + EDIT_RETRY_DELAY, last_error }
-                }
+                Ok(()) => Done(deleted_users),
+                Err(last_error) => Waiting { not_before: now + EDIT_RETRY_DELAY, last_error },
             };
         }
     }
@@ -125,12 +124,12 @@ impl<A> UsersEditor<A> {
                 EditStage::Waiting { not_before, .. }
                     if now >= not_before && acl.users_freshness() == Freshness::Current =>
                 {
-                    match acl.users().apply(&job.edit, self.commands, self.node_key_seed) {
+                    match acl.users().apply(&job.edit, self.commands, self.node_secret_seed) {
                         Ok((bytes, deleted_users)) => {
                             job.stage = EditStage::Proposed { proposed_at: now, deleted_users };
                             self.proposal += 1;
                             let table = UserTable { version: acl.users().version + 1, bytes };
-                            return Some(EditorOutput::Propose(self.proposal, table));
+                            return Some(EditorOutput::ProposeUsers(self.proposal, table));
                         }
                         Err(error) => Err(error),
                     }
@@ -143,8 +142,7 @@ impl<A> UsersEditor<A> {
         }
     }
 
-    /// Queues an edit that stores the initial password. It needs no rules, because the unstored table has that password
-    /// already.
+    /// Queues an empty edit of the default user, so that the user table, which has the initial password, gets stored.
     fn store_initial_password(&mut self, acl: &Acl, now: Time) {
         let has_initial_password = acl.login_policy().initial_password.is_some();
         if self.queue.is_empty() && !acl.users().is_stored && has_initial_password {
@@ -163,11 +161,11 @@ impl<A> UsersEditor<A> {
 }
 
 impl<A> EditJob<A> {
-    /// Whether the node itself queued this edit to store initial users or settings, and any of them is stored by now.
+    /// Whether this edit would only store the node's initial users or settings, and some are already stored.
     fn is_superseded(&self, users: &Users) -> bool {
         match &self.edit {
             _ if self.requester.is_some() => false,
-            Edit::Configure(offered) => {
+            Edit::ConfigSet(offered) => {
                 offered.iter().any(|(name, _)| users.settings().get(name).is_some())
             }
             _ => users.is_stored,

@@ -13,7 +13,7 @@ use crate::user::{DEFAULT_USER, User};
 use crate::users::Users;
 
 /// The name under which nodes forward commands. No user's name has a space.
-const NODE_USER: &[u8] = b"sunstar node";
+const INTERNODE_USER_NAME: &[u8] = b"sunstar node";
 
 /// A node's local authentication settings.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub struct Acl {
     users_freshness: Freshness,
     throttle: Throttle,
     /// The log of denied logins and commands (`ACL LOG`).
-    pub log: DenialLog,
+    pub denial_log: DenialLog,
 }
 
 /// A connection's authenticated user. Pass it to [`Acl::refresh_login`] whenever the ACL state changes.
@@ -44,7 +44,7 @@ pub struct Login {
     is_unrestricted: bool,
     /// The password that was presented.
     password: Option<Digest>,
-    /// Whether the login was checked against a possibly stale table, and so must be verified again.
+    /// Whether the login must be verified again, because this node's copy of the ACL users may have been outdated.
     needs_recheck: bool,
 }
 
@@ -55,7 +55,7 @@ pub enum LoginError {
     #[error("NOAUTH Authentication required.")]
     NoCredentials,
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
-    Invalid,
+    InvalidCredentials,
     #[error("TRYAGAIN too many wrong passwords from this address: wait a second")]
     Throttled,
     #[error(
@@ -82,8 +82,8 @@ impl Acl {
     /// Creates the ACL state of a core that has no stored table of users yet.
     pub fn new(login_policy: LoginPolicy, users_freshness: Freshness) -> Self {
         let users = Users::initial(login_policy.initial_password);
-        let (throttle, log) = (Throttle::default(), DenialLog::default());
-        Self { login_policy, users, users_freshness, throttle, log }
+        let (throttle, denial_log) = (Throttle::default(), DenialLog::default());
+        Self { login_policy, users, users_freshness, throttle, denial_log }
     }
 
     /// Replaces the node's authentication settings after a reload.
@@ -140,7 +140,7 @@ impl Acl {
 
     /// The name and password under which this node forwards commands.
     pub fn node_credentials(&self) -> (&'static [u8], &[u8]) {
-        (NODE_USER, &self.users.node_key.0)
+        (INTERNODE_USER_NAME, &self.users.node_secret.0)
     }
 
     /// Whether protected mode keeps this address out.
@@ -158,7 +158,7 @@ impl Acl {
     /// Checks a name and password.
     ///
     /// # Errors
-    /// `Invalid`, which the caller logs; `Throttled`; or `Outdated`.
+    /// `InvalidCredentials`, which the caller logs; `Throttled`; or `Outdated`.
     pub fn log_in(
         &mut self,
         name: &[u8],
@@ -170,16 +170,16 @@ impl Acl {
         if self.users_freshness == Freshness::Outdated {
             return Err(LoginError::StaleUsers);
         }
-        // Nodes are not throttled: their random key cannot be guessed, and an attacker on a node's host must not block
-        // forwarding.
-        let is_unguessable = name == NODE_USER && self.users.is_stored;
+        // Never throttle logins by other nodes. Their random key cannot be guessed, and an attacker at a node's IP
+        // address could otherwise lock that node out, so that it could not forward commands.
+        let is_unguessable = name == INTERNODE_USER_NAME && self.users.is_stored;
         if self.throttle.is_throttled(source, now) && !is_unguessable {
             return Err(LoginError::Throttled);
         }
         self.verify_password(name, Some(Digest::new(password))).ok_or_else(|| {
             self.throttle.record_failure(source, now, self.login_policy.wrong_passwords_per_second);
             let is_current = self.users_freshness == Freshness::Current;
-            if is_current { LoginError::Invalid } else { LoginError::StaleUsers }
+            if is_current { LoginError::InvalidCredentials } else { LoginError::StaleUsers }
         })
     }
 
@@ -187,7 +187,7 @@ impl Acl {
     ///
     /// # Errors
     /// If the connection is rejected.
-    pub fn handshake(
+    pub fn authenticate_handshake(
         &mut self,
         credentials: Option<(&[u8], &[u8])>,
         from: IpAddr,
@@ -205,7 +205,7 @@ impl Acl {
     /// a login survives a password change, but not the deletion of its user.
     pub fn refresh_login(&self, login: &Login) -> Option<Login> {
         let User { name, created_version, .. } = &*login.user;
-        if login.needs_recheck || name == NODE_USER {
+        if login.needs_recheck || name == INTERNODE_USER_NAME {
             return self.verify_password(name, login.password);
         }
         let user = self.users.get(name).filter(|user| user.created_version == *created_version)?;
@@ -214,13 +214,14 @@ impl Acl {
 
     /// Returns the cipher that hides the real session IDs from this user.
     pub fn session_cipher(&self, user: &User) -> SessionCipher {
-        SessionCipher::new(&self.users.node_key, user)
+        SessionCipher::new(&self.users.node_secret, user)
     }
 
     fn verify_password(&self, name: &[u8], password: Option<Digest>) -> Option<Login> {
         let user = match name {
-            NODE_USER => {
-                Rc::new(User::unrestricted(name, 0, Some(Digest::new(&self.users.node_key.0))))
+            INTERNODE_USER_NAME => {
+                let secret = Digest::new(&self.users.node_secret.0);
+                Rc::new(User::unrestricted(name, 0, Some(secret)))
             }
             _ => self.users.get(name)?.clone(),
         };
@@ -239,7 +240,7 @@ impl Login {
     }
 
     /// Whether this login certainly has the same permissions as `earlier`, so that nothing needs rechecking.
-    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
+    pub fn has_same_permissions_as(&self, earlier: &Self) -> bool {
         Rc::ptr_eq(&self.user, &earlier.user)
     }
 
@@ -250,7 +251,7 @@ impl Login {
     }
 
     /// `user@address` in printable ASCII, for the audit log and the shard map's history.
-    pub fn author(&self, address: SocketAddr) -> String {
+    pub fn user_at_address(&self, address: SocketAddr) -> String {
         format!("{}@{address}", self.user.name.escape_ascii())
     }
 }

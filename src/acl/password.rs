@@ -51,28 +51,28 @@ impl fmt::Debug for Digest {
 #[derive(Default)]
 pub(crate) struct Passwords {
     /// Each digest, with its position in insertion order.
-    positions: BTreeMap<[u8; 32], usize>,
+    position_by_digest: BTreeMap<[u8; 32], usize>,
     next_position: usize,
 }
 
 impl Passwords {
     pub(crate) fn from_list(list: &[Digest]) -> Self {
-        let positions = list.iter().map(|digest| digest.0).zip(0..).collect();
-        Self { positions, next_position: list.len() }
+        let position_by_digest = list.iter().map(|digest| digest.0).zip(0..).collect();
+        Self { position_by_digest, next_position: list.len() }
     }
 
     pub(crate) fn add(&mut self, digest: Digest) {
-        self.positions.entry(digest.0).or_insert(self.next_position);
+        self.position_by_digest.entry(digest.0).or_insert(self.next_position);
         self.next_position += 1;
     }
 
     /// Removes a password; returns `None` if it is not present.
     pub(crate) fn remove(&mut self, digest: Digest) -> Option<()> {
-        self.positions.remove(&digest.0).map(drop)
+        self.position_by_digest.remove(&digest.0).map(drop)
     }
 
     pub(crate) fn into_list(self) -> Vec<Digest> {
-        let mut all = Vec::from_iter(self.positions);
+        let mut all = Vec::from_iter(self.position_by_digest);
         all.cold_sort_by_key(|&(_, position)| position);
         all.into_iter().map(|(digest, _)| Digest(digest)).collect()
     }

@@ -13,7 +13,7 @@ use sunstar_commands::rights::KeyAccess;
 /// Patterns with the access that each grants. After a [`push`](Self::push), call [`build_index`](Self::build_index)
 /// before any lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Patterns {
+pub(crate) struct AclPatternSet {
     /// The patterns and their access, in insertion order.
     rules: Vec<(Vec<u8>, KeyAccess)>,
     /// The literal prefix of each rule, sorted by prefix and then by pattern.
@@ -29,7 +29,7 @@ struct LiteralPrefix {
     parent: Option<usize>,
 }
 
-impl Patterns {
+impl AclPatternSet {
     pub(crate) fn push(&mut self, pattern: &[u8], access: KeyAccess) {
         self.rules.push((pattern.to_vec(), access));
     }
@@ -86,7 +86,7 @@ impl Patterns {
         wanted: KeyAccess,
         budget: &mut Budget,
     ) -> Option<bool> {
-        // Every stored prefix of `name` is also a prefix of the last entry that does not sort after `name`.
+        // Find the last literal prefix that sorts at or before `name`. Every prefix of `name` is it or an ancestor.
         let mut next =
             self.prefixes.partition_point(|prefix| self.text(prefix) <= name).checked_sub(1);
         while let Some(prefix) = next.map(|at| self.prefixes[at]) {
@@ -122,7 +122,7 @@ mod tests {
         };
         for round in 0..1_000 {
             let given: Vec<_> = (0..round % 16).map(|_| word(b"aaabb*?[\\")).collect();
-            let mut patterns = Patterns::default();
+            let mut patterns = AclPatternSet::default();
             for pattern in &given {
                 patterns.push(pattern, KeyAccess::READ);
             }

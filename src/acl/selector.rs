@@ -6,7 +6,7 @@ use sunstar_base::glob::Budget;
 use sunstar_commands::rights::{self, KeyAccess, Need};
 use sunstar_commands::{Categories, Command, Id};
 
-use crate::patterns::Patterns;
+use crate::patterns::AclPatternSet;
 
 /// Looks up a lower-case `command` or `command|subcommand`, and says whether it has subcommands.
 pub type LookupFn = fn(&[u8]) -> Option<bool>;
@@ -33,14 +33,14 @@ pub struct Selector {
     /// The command rules. The last one that matches decides.
     commands: Vec<CommandRule>,
     all_keys: bool,
-    keys: Patterns,
+    keys: AclPatternSet,
     all_channels: bool,
-    channels: Patterns,
+    channels: AclPatternSet,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CommandRule {
-    allows: bool,
+    is_allow_rule: bool,
     /// `@category`, `command` or `command|argument`, in lower case.
     target: Vec<u8>,
     category: Option<Categories>,
@@ -83,7 +83,7 @@ impl Selector {
     /// Whether the selector permits the command, on at least some keys.
     pub fn permits(&self, request: CommandRequest<'_>) -> bool {
         let last = self.commands.iter().rfind(|rule| rule.matches(request));
-        last.map_or(self.all_commands, |rule| rule.allows)
+        last.map_or(self.all_commands, |rule| rule.is_allow_rule)
     }
 
     pub(crate) fn grants_all_keys(&self, wanted: KeyAccess) -> bool {
@@ -95,19 +95,21 @@ impl Selector {
     }
 
     pub(crate) fn permits_everything(&self) -> bool {
-        self.all_keys && self.all_commands && self.commands.iter().all(|rule| rule.allows)
+        self.all_keys && self.all_commands && self.commands.iter().all(|rule| rule.is_allow_rule)
     }
 
     /// Applies one rule. Without `lookup`, any command name is accepted. Call [`normalize`](Self::normalize) after the
     /// last rule.
     pub(crate) fn apply(&mut self, rule: &[u8], lookup: Option<LookupFn>) -> RuleResult {
         match &rule.to_ascii_lowercase()[..] {
-            b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, Patterns::default()),
-            b"resetkeys" => (self.all_keys, self.keys) = (false, Patterns::default()),
+            b"allkeys" | b"~*" => (self.all_keys, self.keys) = (true, AclPatternSet::default()),
+            b"resetkeys" => (self.all_keys, self.keys) = (false, AclPatternSet::default()),
             b"allchannels" | b"&*" => {
-                (self.all_channels, self.channels) = (true, Patterns::default());
+                (self.all_channels, self.channels) = (true, AclPatternSet::default());
             }
-            b"resetchannels" => (self.all_channels, self.channels) = (false, Patterns::default()),
+            b"resetchannels" => {
+                (self.all_channels, self.channels) = (false, AclPatternSet::default());
+            }
             b"allcommands" | b"+@all" => (self.all_commands, self.commands) = (true, Vec::new()),
             b"nocommands" | b"-@all" => (self.all_commands, self.commands) = (false, Vec::new()),
             [b'~' | b'%', ..] => self.add_keys(rule)?,
@@ -176,7 +178,7 @@ impl Selector {
     /// Returns the selector's command rules.
     pub fn command_rules(&self) -> Vec<Vec<u8>> {
         let signed = |allows, target: &[u8]| [if allows { b"+" } else { b"-" }, target].concat();
-        let rules = self.commands.iter().map(|rule| signed(rule.allows, &rule.target));
+        let rules = self.commands.iter().map(|rule| signed(rule.is_allow_rule, &rule.target));
         [signed(self.all_commands, b"@all")].into_iter().chain(rules).collect()
     }
 
@@ -203,13 +205,13 @@ impl Selector {
 }
 
 impl CommandRule {
-    fn new(allows: bool, target: &[u8], lookup: Option<LookupFn>) -> RuleResult<Self> {
+    fn new(is_allow_rule: bool, target: &[u8], lookup: Option<LookupFn>) -> RuleResult<Self> {
         let category = target.strip_prefix(b"@").map(Categories::parse);
         let category = category.map(|found| found.ok_or(UNKNOWN_NAME_ERROR)).transpose()?;
         if let (None, Some(lookup)) = (category, lookup) {
-            check_command(allows, target, lookup)?;
+            check_command(is_allow_rule, target, lookup)?;
         }
-        Ok(Self { allows, target: target.to_vec(), category })
+        Ok(Self { is_allow_rule, target: target.to_vec(), category })
     }
 
     fn matches(&self, request: CommandRequest<'_>) -> bool {

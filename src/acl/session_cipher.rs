@@ -14,7 +14,7 @@ use crate::user::User;
 
 const ROUNDS: u64 = 6;
 
-/// One user's permutation of session numbers: a Feistel network over SHA-256.
+/// Encrypts session IDs with a per-user key, so that users cannot guess each other's. A Feistel network over SHA-256.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionCipher(Digest);
 

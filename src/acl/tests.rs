@@ -16,7 +16,7 @@ fn ip(last: u8) -> IpAddr {
     [10, 0, 0, last].into()
 }
 
-fn read(key: &str) -> Need<'_> {
+fn key_read_access(key: &str) -> Need<'_> {
     Need::Key(key.as_bytes(), KeyAccess::READ)
 }
 
@@ -44,12 +44,12 @@ fn one_selector_must_permit_the_command_and_all_keys() {
     let write = |key: &'static str| Need::Key(key.as_bytes(), KeyAccess::WRITE);
     let check = |command, from: &'static str, to: &'static str| {
         let request = CommandRequest::by_name(Id::command(command));
-        let keys = [read(from), write(to)];
+        let keys = [key_read_access(from), write(to)];
         acl.users().get(b"u").unwrap().authorize(request, &keys.into_iter())
     };
     assert_eq!((check(Id::COPY, "a1", "b1"), check(Id::COPY, "c", "c")), (Ok(()), Ok(())));
     assert_eq!(check(Id::DEL, "a1", "b1"), Err(Denial::Command));
-    assert_eq!(check(Id::COPY, "b1", "a1"), Err(Denial::Unmet(0, read("b1"))));
+    assert_eq!(check(Id::COPY, "b1", "a1"), Err(Denial::Unmet(0, key_read_access("b1"))));
     assert_eq!(check(Id::COPY, "c", "b1"), Err(Denial::Unmet(1, write("b1"))));
 }
 
@@ -68,7 +68,7 @@ fn the_table_has_the_documented_bytes() {
 fn a_table_that_cannot_be_read_lets_nobody_in() {
     let mut acl = acl_with(&[]);
     acl.update_users(&UserTable { version: 1, bytes: vec![1] }, Current);
-    assert_eq!(acl.handshake(None, ip(1), NOW).err(), Some(LoginError::StaleUsers));
+    assert_eq!(acl.authenticate_handshake(None, ip(1), NOW).err(), Some(LoginError::StaleUsers));
 }
 
 #[test]
@@ -93,13 +93,13 @@ fn a_login_at_a_node_that_was_cut_off_is_checked_again() {
 }
 
 #[test]
-fn the_node_key_of_an_open_cluster_ends_with_the_first_edit() {
+fn the_first_acl_edit_revokes_the_passwordless_clusters_node_login() {
     let (open, mut acl) = (acl_with(&[]), acl_with(&[]));
     let (name, password) = open.node_credentials();
     let login = acl.log_in(name, password, ip(1), NOW).unwrap();
     apply_edit(&mut acl, &setuser("default >secret"));
     assert!(acl.refresh_login(&login).is_none());
-    assert_eq!(acl.log_in(name, password, ip(1), NOW).err(), Some(LoginError::Invalid));
+    assert_eq!(acl.log_in(name, password, ip(1), NOW).err(), Some(LoginError::InvalidCredentials));
 }
 
 #[test]
@@ -107,7 +107,8 @@ fn guessing_is_slowed_for_one_address_and_user() {
     let mut acl = acl_with(&["u on >right", "v on >right"]);
     let attempts =
         (0..10_000).map(|millis| acl.log_in(b"u", b"wrong", ip(1), Time(millis * 1_000)).err());
-    assert_eq!(attempts.filter(|&error| error == Some(LoginError::Invalid)).count(), 110);
+    let checked = attempts.filter(|&error| error == Some(LoginError::InvalidCredentials));
+    assert_eq!(checked.count(), 110);
     let mut attempt = |name, from, at| acl.log_in(name, b"right", ip(from), Time(at)).err();
     assert_eq!(attempt(b"u", 1, 9_999_000), Some(LoginError::Throttled));
     assert_eq!(attempt(b"u", 2, 9_999_000), None);
@@ -120,7 +121,7 @@ fn protected_mode_ends_with_a_password() {
     let mut acl = Acl::new(LoginPolicy { protected_mode: true, ..LoginPolicy::default() }, Current);
     assert!(acl.blocks_ip(ip(1)) && !acl.blocks_ip("::ffff:127.0.0.1".parse().unwrap()));
     apply_edit(&mut acl, &setuser("default >secret"));
-    assert!(acl.handshake(Some((DEFAULT_USER, b"secret")), ip(1), NOW).is_ok());
+    assert!(acl.authenticate_handshake(Some((DEFAULT_USER, b"secret")), ip(1), NOW).is_ok());
 }
 
 #[test]
@@ -145,13 +146,13 @@ fn a_session_number_serves_one_user_in_one_group() {
 fn an_edit_that_loses_a_race_is_applied_to_the_winners_table() {
     let (mut acl, mut editor) = (acl_with(&[]), UsersEditor::new(COMMAND_LOOKUP, [7; 32]));
     editor.enqueue((), String::new(), setuser("loser"), NOW);
-    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::Propose(1, _))));
+    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::ProposeUsers(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
     let later = NOW + Micros::from_secs(1);
     acl.update_users(&UserTable::default(), Outdated);
     assert_eq!(editor.poll(&acl, later), None);
     apply_edit(&mut acl, &setuser("winner"));
-    let Some(EditorOutput::Propose(2, table)) = editor.poll(&acl, later) else {
+    let Some(EditorOutput::ProposeUsers(2, table)) = editor.poll(&acl, later) else {
         panic!("no retry")
     };
     assert_eq!((table.version, Users::decode(2, &table.bytes).unwrap().iter().len()), (2, 3));
@@ -171,15 +172,15 @@ fn automatic_settings_do_not_override_stored_ones() {
         settings
     };
     let (mut acl, mut editor) = (acl_with(&[]), UsersEditor::<()>::new(COMMAND_LOOKUP, [7; 32]));
-    editor.auto_store_settings(setting("1"), &acl, NOW);
-    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::Propose(1, _))));
+    editor.store_unstored_settings(setting("1"), &acl, NOW);
+    assert!(matches!(editor.poll(&acl, NOW), Some(EditorOutput::ProposeUsers(1, _))));
     editor.handle_result(1, Err("too late".to_owned()), NOW);
-    apply_edit(&mut acl, &Edit::Configure(setting("2")));
+    apply_edit(&mut acl, &Edit::ConfigSet(setting("2")));
     assert_eq!(editor.poll(&acl, NOW + Micros::from_secs(1)), None);
 }
 
 #[test]
-fn unlocking_removes_a_password_and_stores_no_users_without_one() {
+fn password_removal_stores_no_user_table_if_none_was_set() {
     let unlock = Edit::NoPassword(sunstar_base::settings::ClusterSettings::default());
     let (mut open, mut locked) = (acl_with(&[]), acl_with(&["default >secret"]));
     assert!(!locked.needs_no_password());
@@ -226,7 +227,7 @@ fn a_user_with_very_many_rules_is_read_and_checked() {
     assert_eq!(user.to_rules().len(), 200_005);
     let keys: Vec<_> = names.iter().map(|name| format!("{name}:key")).collect();
     let request = CommandRequest::by_name(Id::MGET.command());
-    assert_eq!(user.authorize(request, &keys.iter().map(|key| read(key))), Ok(()));
+    assert_eq!(user.authorize(request, &keys.iter().map(|key| key_read_access(key))), Ok(()));
     assert!(names.iter().all(|name| user.permits_channel(Need::Channels(name.as_bytes()))));
 }
 
@@ -235,6 +236,6 @@ fn an_edit_of_one_user_leaves_the_logins_of_others_alone() {
     let mut acl = acl_with(&["u on >pw", "v on >pw"]);
     let logins = [b"u", b"v"].map(|name| acl.log_in(name, b"pw", ip(1), NOW).unwrap());
     apply_edit(&mut acl, &setuser("v ~k"));
-    let unchanged = logins.map(|it| acl.refresh_login(&it).unwrap().is_unchanged_since(&it));
+    let unchanged = logins.map(|it| acl.refresh_login(&it).unwrap().has_same_permissions_as(&it));
     assert_eq!(unchanged, [true, false]);
 }

@@ -25,7 +25,7 @@ pub struct User {
 }
 
 const NO_SUCH_PASSWORD: &str = "The password you are trying to remove from the user does not exist";
-const BAD_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+const BAD_PASSWORD_HASH: &str = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
 
 impl User {
     /// Creates a disabled user without permissions.
@@ -131,8 +131,8 @@ impl User {
         flags.chain(passwords).chain(root.to_rules()).chain(others).collect()
     }
 
-    /// Applies rules; a selector in parentheses counts as one. After an error, which names the rule, the user must be
-    /// discarded.
+    /// Applies `ACL SETUSER` rules; a selector in parentheses is one rule. An error names the failing rule, and leaves
+    /// the user partly changed, so the caller must discard it.
     pub(crate) fn apply<'a, R: AsRef<[u8]>>(
         &mut self,
         rules: &'a [R],
@@ -140,14 +140,14 @@ impl User {
     ) -> Result<(), (&'a [u8], &'static str)> {
         let mut passwords = Passwords::from_list(&self.passwords);
         for rule in rules.iter().map(R::as_ref) {
-            self.apply_one(rule, &mut passwords, lookup).map_err(|cause| (rule, cause))?;
+            self.apply_rule(rule, &mut passwords, lookup).map_err(|cause| (rule, cause))?;
         }
         self.passwords = passwords.into_list();
         self.selectors[0].normalize();
         Ok(())
     }
 
-    fn apply_one(
+    fn apply_rule(
         &mut self,
         rule: &[u8],
         passwords: &mut Passwords,
@@ -155,7 +155,7 @@ impl User {
     ) -> Result<(), &'static str> {
         let digest = || match rule {
             [b'>' | b'<', password @ ..] => Ok(Digest::new(password)),
-            _ => Digest::from_hex(&rule[1..]).ok_or(BAD_HASH),
+            _ => Digest::from_hex(&rule[1..]).ok_or(BAD_PASSWORD_HASH),
         };
         match &rule.to_ascii_lowercase()[..] {
             [] => {}

@@ -27,10 +27,10 @@ const RULES_MAX: usize = 4_096;
 pub struct Users {
     /// The table's version; 0 until it is first stored.
     pub(crate) version: u64,
-    /// Whether users are stored. Until then each node uses its own initial password, even if settings are stored.
+    /// Whether the cluster has stored users, not only settings. Until it has, each node uses its own initial password.
     pub(crate) is_stored: bool,
     /// The secret with which nodes authenticate when they forward commands. It is random once users are stored.
-    pub(crate) node_key: Digest,
+    pub(crate) node_secret: Digest,
     /// The users by name, always including the default user.
     by_name: BTreeMap<Vec<u8>, Rc<User>>,
     settings: ClusterSettings,
@@ -44,19 +44,20 @@ pub enum Edit {
     /// `ACL DELUSER`, with names.
     DeleteUsers(Vec<Vec<u8>>),
     /// `CONFIG SET`, with the settings that it names.
-    Configure(ClusterSettings),
-    /// `CONFIG SET requirepass ""`, with further settings. Unlike `Set`, it stores no users unless it removes a password.
+    ConfigSet(ClusterSettings),
+    /// `CONFIG SET requirepass ""`, plus the other settings in that command. Unlike `Set`, it makes the cluster store
+    /// its user table only if there was a password to remove.
     NoPassword(ClusterSettings),
 }
 
 impl Users {
     /// Returns the table that applies until one is stored: an unrestricted default user, with this password if any.
     pub fn initial(password: Option<Digest>) -> Self {
-        let node_key = password.unwrap_or(Digest([0; 32])).derive(b"node");
+        let node_secret = password.unwrap_or(Digest([0; 32])).derive(b"node");
         let user = User::unrestricted(DEFAULT_USER, 0, password);
         let (by_name, settings) =
             ([(user.name.clone(), Rc::new(user))].into(), ClusterSettings::default());
-        Self { version: 0, is_stored: false, node_key, by_name, settings }
+        Self { version: 0, is_stored: false, node_secret, by_name, settings }
     }
 
     /// Applies this node's initial password, unless users are stored.
@@ -89,8 +90,8 @@ impl Users {
             user.apply(rules, None).ok()?;
             users.insert(name.to_vec(), Rc::new(user));
         }
-        let node_key = Digest(key.try_into().ok()?);
-        let table = Self { version, is_stored: true, node_key, by_name: users, settings };
+        let node_secret = Digest(key.try_into().ok()?);
+        let table = Self { version, is_stored: true, node_secret, by_name: users, settings };
         table.by_name.contains_key(DEFAULT_USER).then_some(table)
     }
 
@@ -113,7 +114,7 @@ impl Users {
         } else {
             vec![settings::FORMAT.to_vec(), self.settings.encode()]
         };
-        let users = [self.node_key.0.to_vec()].into_iter().chain(records);
+        let users = [self.node_secret.0.to_vec()].into_iter().chain(records);
         call_of(head.into_iter().chain(users.filter(|_| self.is_stored)))
     }
 
@@ -161,11 +162,11 @@ impl Users {
         let mut next = Self { version: self.version + 1, ..self.clone() };
         let changes_users = match edit {
             Edit::Set(..) | Edit::DeleteUsers(_) => true,
-            Edit::Configure(_) => false,
+            Edit::ConfigSet(_) => false,
             Edit::NoPassword(_) => !self.default_user().needs_no_password(),
         };
         if !self.is_stored && changes_users {
-            (next.is_stored, next.node_key) = (true, Digest(random));
+            (next.is_stored, next.node_secret) = (true, Digest(random));
         }
         let deleted = match edit {
             Edit::Set(name, rules) => next.upsert(name, rules, lookup).map(|()| 0)?,
@@ -175,7 +176,7 @@ impl Users {
             Edit::DeleteUsers(names) => {
                 names.iter().filter_map(|name| next.by_name.remove(name)).count()
             }
-            Edit::Configure(changes) | Edit::NoPassword(changes) => {
+            Edit::ConfigSet(changes) | Edit::NoPassword(changes) => {
                 changes.iter().for_each(|(name, value)| next.settings.set(name, value));
                 if changes_users {
                     next.upsert(DEFAULT_USER, &[b"nopass".to_vec()], lookup)?;
@@ -183,7 +184,7 @@ impl Users {
                 0
             }
         };
-        // The format cannot encode an empty table, so store the default of a setting that has no effect.
+        // A table with no users and no settings cannot be encoded, so add `save ""`, which changes nothing.
         if !next.is_stored && next.settings.is_empty() {
             next.settings.set("save", "");
         }
@@ -213,7 +214,7 @@ impl Users {
             self.get(name).map_or_else(|| User::new(name, self.version), |old| User::clone(old));
         let mut rules = join_selectors(rules)?;
         if self.settings.get(PUBSUB_DEFAULT_SETTING) == Some("allchannels") {
-            rules = with_all_channels(rules, self.get(name).is_none());
+            rules = add_allchannels_rules(rules, self.get(name).is_none());
         }
         user.apply(&rules, Some(lookup)).map_err(|(rule, cause)| {
             let rule = String::from_utf8_lossy(rule);
@@ -234,8 +235,8 @@ fn check_rule_count(rules: &[Vec<u8>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Adds `allchannels` wherever a selector begins. Stored rules name their channels, so they never depend on the setting.
-fn with_all_channels(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
+/// Adds `allchannels` at the start of each ACL selector, so stored rules do not depend on `acl-pubsub-default`.
+fn add_allchannels_rules(rules: Vec<Vec<u8>>, is_new_user: bool) -> Vec<Vec<u8>> {
     const ALL_CHANNELS: &[u8] = b"allchannels";
     let mut all = Vec::from_iter(is_new_user.then(|| ALL_CHANNELS.to_vec()));
     for rule in rules {
@@ -283,14 +284,14 @@ impl Edit {
                 format!("acl setuser {}{rules}", name.escape_ascii())
             }
             Self::DeleteUsers(names) => format!("acl deluser {}", names.join(&b' ').escape_ascii()),
-            Self::Configure(changes) => config_set("config set", changes),
+            Self::ConfigSet(changes) => config_set("config set", changes),
             Self::NoPassword(changes) => config_set("config set requirepass \"\"", changes),
         }
     }
 
     /// Returns "settings" or "users", for error messages.
     pub(crate) const fn target_name(&self) -> &'static str {
-        if matches!(self, Self::Configure(_) | Self::NoPassword(_)) { "settings" } else { "users" }
+        if matches!(self, Self::ConfigSet(_) | Self::NoPassword(_)) { "settings" } else { "users" }
     }
 }
 
@@ -299,7 +300,7 @@ impl fmt::Debug for Edit {
         f.write_str(match self {
             Self::Set(..) => "acl setuser",
             Self::DeleteUsers(_) => "acl deluser",
-            Self::Configure(_) | Self::NoPassword(_) => "config set",
+            Self::ConfigSet(_) | Self::NoPassword(_) => "config set",
         })
     }
 }

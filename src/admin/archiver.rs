@@ -9,11 +9,11 @@ use sunstar_client::Credentials;
 use sunstar_tls::ClientTls;
 
 /// A function that opens the backup stores for one batch of scheduled tasks.
-pub type Archiver = fn() -> Box<dyn BackupStores>;
+pub type OpenStoresFn = fn() -> Box<dyn BackupStoreOperations>;
 
 /// The blocking operations needed for scheduled backups. Their errors state cause and remedy.
 #[expect(clippy::missing_errors_doc, reason = "each fails if the cluster or the store does")]
-pub trait BackupStores {
+pub trait BackupStoreOperations {
     /// Whether a restore into the cluster is unfinished.
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String>;
     /// Returns a location for a new backup under `root`.
@@ -60,7 +60,7 @@ pub struct UsersAndSettings {
 
 impl UsersAndSettings {
     /// Extracts the users from a user table, and its settings if `has_settings`.
-    pub fn from_users(users: &Users, has_settings: bool) -> Self {
+    pub fn from_user_table(users: &Users, has_settings: bool) -> Self {
         let settings =
             users.settings().iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
         let lines = users.iter().map(|user| String::from_utf8_lossy(&user.to_line()).into());

@@ -7,12 +7,12 @@ use flume::{Receiver, Sender};
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{NodeId, Time};
 use sunstar_placement::{
-    BackupAccess, BackupFailure, BackupRunner, BackupTaskState, Catalogue, CatalogueChange,
+    BackupCatalogue, BackupFailure, BackupIo, BackupRunner, BackupTaskState, CatalogueChange,
     NodeTasks,
 };
 use sunstar_reactor::{AdminOutcome, GroupError, PlacementOperation, PlacementView};
 
-use super::archiver::{Archiver, BackupSource, BackupStores};
+use super::archiver::{BackupSource, BackupStoreOperations, OpenStoresFn};
 use super::query::{Query, QuerySender, submit_query};
 use super::threads;
 
@@ -37,7 +37,7 @@ pub struct BackupThread {
 
 struct BackupWorker {
     node: NodeId,
-    stores: Box<dyn BackupStores>,
+    stores: Box<dyn BackupStoreOperations>,
     query_sender: QuerySender,
 }
 
@@ -46,7 +46,11 @@ impl BackupThread {
     ///
     /// # Errors
     /// If the thread cannot be spawned.
-    pub fn start(node: NodeId, archiver: Option<Archiver>, inbox: QuerySender) -> io::Result<Self> {
+    pub fn start(
+        node: NodeId,
+        archiver: Option<OpenStoresFn>,
+        inbox: QuerySender,
+    ) -> io::Result<Self> {
         let ((tasks, given), (done, task_results)) = (flume::bounded(1), flume::bounded(1));
         threads::spawn("backups", move || {
             for tasks in given {
@@ -74,7 +78,7 @@ impl BackupThread {
         BackupTaskState {
             is_busy: self.is_busy,
             failure: failure.map(|(it, at)| (it.cause.clone(), now.since(*at).0 / 1_000_000)),
-            misses_backups: failure.is_some_and(|it| it.0.backups_are_missing),
+            misses_backups: failure.is_some_and(|it| it.0.misses_backups),
             verifies: true,
             tidied: self.last_cleanup,
         }
@@ -96,8 +100,8 @@ impl BackupWorker {
         if tasks.back_up.is_some() || tasks.delete.is_empty() {
             return Ok(());
         }
-        // Report skipped deletions as a failure. Otherwise a shard master of release 0.1.3 would wait for them and
-        // schedule no more backups.
+        // If a backup that the shard master asked to delete was kept, report a failure. Otherwise a master of release
+        // 0.1.3 would keep waiting for the deletion and schedule no more backups.
         let listed = self.catalogue()?.backups;
         let Some(backup) = listed.iter().find(|it| tasks.delete.contains(&it.location)) else {
             return Ok(());
@@ -109,7 +113,7 @@ impl BackupWorker {
     }
 
     fn backup_source(&self) -> Result<BackupSource, &'static str> {
-        let response = submit_query(&self.query_sender, Query::BackupSource);
+        let response = submit_query(&self.query_sender, Query::BackupInputs);
         response.recv_timeout(QUERY_TIMEOUT).or(Err("core 0 does not answer"))
     }
 
@@ -124,13 +128,13 @@ impl BackupWorker {
         for attempt in 0..QUERY_ATTEMPTS {
             let operation = PlacementOperation::Backups { change: change.cloned() };
             let query =
-                |responder| Query::Placement { operation, author: String::new(), responder };
+                |responder| Query::ShardMaster { operation, author: String::new(), responder };
             match submit_query(&self.query_sender, query).recv_timeout(QUERY_TIMEOUT) {
-                Ok(AdminOutcome::Placement(Ok(view))) => return Ok(Some(view)),
-                Ok(AdminOutcome::Placement(Err(it))) if it.reason == GroupError::NoChange => {
+                Ok(AdminOutcome::ShardMaster(Ok(view))) => return Ok(Some(view)),
+                Ok(AdminOutcome::ShardMaster(Err(it))) if it.reason == GroupError::NoChange => {
                     return Ok(None);
                 }
-                Ok(AdminOutcome::Placement(Err(it))) => cause = it.message,
+                Ok(AdminOutcome::ShardMaster(Err(it))) => cause = it.message,
                 _ => {}
             }
             std::thread::sleep(RETRY_BACKOFF.after(attempt).into());
@@ -139,12 +143,12 @@ impl BackupWorker {
     }
 }
 
-impl BackupAccess for BackupWorker {
-    fn catalogue(&mut self) -> Result<Catalogue, String> {
+impl BackupIo for BackupWorker {
+    fn catalogue(&mut self) -> Result<BackupCatalogue, String> {
         let listed =
             self.query(None)?.and_then(|view| Some((view.outlook?.backups, view.backups?)));
         let (status, backups) = listed.ok_or("the shard master keeps no list of backups")?;
-        Ok(Catalogue { schedule: status.schedule, began_ms: status.began_ms, backups })
+        Ok(BackupCatalogue { schedule: status.schedule, began_ms: status.began_ms, backups })
     }
 
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String> {

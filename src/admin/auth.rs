@@ -34,12 +34,13 @@ pub(super) async fn handle_request(
     };
     let (method, path, body) = (request.method(), request.uri().path(), request.body());
     let target = RequestTarget::new(method, path);
-    let respond = async |author| match names.check_origin(request.headers()) {
+    let respond = async |user_at_address| match names.check_origin(request.headers()) {
         Some(rejection) if !target.is_read_only() => text(StatusCode::FORBIDDEN, rejection),
         _ => {
             let path_param = target.parameter();
+            let request = &request;
             let context =
-                Context { request: &request, path_param, author, inbox, update_host_stats };
+                Context { request, path_param, author: user_at_address, inbox, update_host_stats };
             target.dispatch(&context).await
         }
     };
@@ -98,7 +99,7 @@ fn denied_response(denied: &AuthError) -> HttpResponse {
     let (code, message, remedy) = match *denied {
         AuthError::LoginFailed(error) => {
             let (code, remedy) = match error {
-                LoginError::NoCredentials | LoginError::Invalid => (
+                LoginError::NoCredentials | LoginError::InvalidCredentials => (
                     StatusCode::UNAUTHORIZED,
                     "use Basic authentication; `sunstar` takes --user and --password-file",
                 ),

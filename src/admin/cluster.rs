@@ -52,7 +52,7 @@ pub(super) fn placement_permission(body: &[u8]) -> Permission {
     }
 }
 
-pub(super) async fn handle_group(context: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_group_request(context: &Context<'_>) -> HttpResponse {
     let name = context.path_param;
     let Ok(group) = name.parse::<GroupId>() else {
         return text(StatusCode::NOT_FOUND, format!("`{name}` is no group: try /group/1\n"));
@@ -63,7 +63,12 @@ pub(super) async fn handle_group(context: &Context<'_>) -> HttpResponse {
             Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
         };
     let send_query = |operation, author| {
-        query(context.inbox, move |reply| Query::Membership { group, operation, author, reply })
+        query(context.inbox, move |responder| Query::Membership {
+            group,
+            operation,
+            author,
+            responder,
+        })
     };
     let mut answer = send_query(GroupOperation::Members {}, None).await;
     let is_change = operation != GroupOperation::Members {};
@@ -91,20 +96,20 @@ pub(super) async fn handle_placement(context: &Context<'_>) -> HttpResponse {
     }
     let send_query = |operation| {
         let author = context.author.clone();
-        query(context.inbox, move |responder| Query::Placement { operation, author, responder })
+        query(context.inbox, move |responder| Query::ShardMaster { operation, author, responder })
     };
     let is_change = !operation.is_query();
     let mut answer = send_query(if is_change { read_only } else { operation.clone() }).await;
-    if is_change && matches!(answer, Some(AdminOutcome::Placement(Ok(_)))) {
+    if is_change && matches!(answer, Some(AdminOutcome::ShardMaster(Ok(_)))) {
         answer = send_query(operation).await;
     }
     match answer {
-        Some(AdminOutcome::Placement(answer)) => result_response(&answer),
+        Some(AdminOutcome::ShardMaster(answer)) => result_response(&answer),
         _ => text(StatusCode::GATEWAY_TIMEOUT, "the shard master does not answer\n"),
     }
 }
 
-pub(super) async fn handle_map(context: &Context<'_>) -> HttpResponse {
+pub(super) async fn handle_get_shard_map(context: &Context<'_>) -> HttpResponse {
     let answered = query(context.inbox, Query::ShardMap);
     let Some(stored) = answered.await else {
         return text(StatusCode::SERVICE_UNAVAILABLE, "core 0 does not answer\n");

@@ -14,7 +14,7 @@ use hyper::header::{HOST, HeaderMap, HeaderName, ORIGIN};
 use sunstar_tls::host_of;
 
 /// The header in which a browser says what kind of page caused a request.
-const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const SEC_FETCH_SITE_HEADER: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// The host names under which browsers may reach a node, in addition to any IP address.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ impl HostNames {
 
     /// Returns the reason for rejecting a modifying request with these headers, if any.
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Option<&'static str> {
-        let (origin, site) = (headers.get(ORIGIN), headers.get(FETCH_SITE));
+        let (origin, site) = (headers.get(ORIGIN), headers.get(SEC_FETCH_SITE_HEADER));
         if origin.is_none() && site.is_none() {
             return None;
         }

@@ -10,7 +10,7 @@ use sunstar_base::{ClusterVersion, NodeId};
 use sunstar_reactor::{GroupError, GroupRefusal};
 
 /// The newest cluster version supported by releases that state no version when they join.
-const LEGACY_VERSION_MAX: u8 = 5;
+const ASSUMED_CLUSTER_VERSION_MAX: u8 = 5;
 
 /// Rejects the `request` to add `node` if that node is known not to support the cluster's `active_version`.
 pub(super) fn check_version<B>(
@@ -20,7 +20,8 @@ pub(super) fn check_version<B>(
 ) -> Result<(), GroupRefusal> {
     let mut options = request.uri().query().into_iter().flat_map(|query| query.split('&'));
     let named = options.find_map(|it| it.strip_prefix("supports=")?.parse::<u8>().ok());
-    let newest = named.or_else(|| is_legacy_node(request.headers()).then_some(LEGACY_VERSION_MAX));
+    let newest =
+        named.or_else(|| is_legacy_node(request.headers()).then_some(ASSUMED_CLUSTER_VERSION_MAX));
     let Some(newest) = newest.filter(|&it| it < active_version.0) else { return Ok(()) };
     Err(GroupRefusal {
         reason: GroupError::Refused,

@@ -31,17 +31,17 @@ mod timeout;
 mod transport;
 mod users;
 
-pub use archiver::{Archiver, BackupSource, BackupStores, UsersAndSettings};
+pub use archiver::{BackupSource, BackupStoreOperations, OpenStoresFn, UsersAndSettings};
 pub use archiving::BackupThread;
 pub use cluster_header::{CLUSTER_HEADER, parse_cluster_header};
 pub use csrf::HostNames;
 pub use permission::{AuthError, AuthRequest, Permission};
 pub use query::{
-    EncodableShardMap, IdentityResult, MemberIdentity, PendingResponse, Query, QuerySender,
+    EncodableShardMap, MemberIdentity, NodeIdentityResult, PendingResponse, Query, QuerySender,
     Responder, SamplerOutput, StatusDetail, submit_query,
 };
 pub use reload::{ReloadJob, UnappliedSetting};
-pub use replacement::{GroupReplacement, Replacement, ReplacementStep};
+pub use replacement::{GroupReplacementProgress, Replacement, ReplacementStep};
 pub use routes::{ROUTES, Route};
 pub use server::{EXECUTOR_MEMLOCK, Server};
 pub use users::UserOperation;

@@ -21,8 +21,8 @@ const STATUS_PAGE_CSP: &str = "default-src 'none'; script-src 'unsafe-inline'; s
 const SCRAPE_TIMEOUT: Micros = Micros::from_secs(3);
 
 /// The number of polls for other nodes' health summaries, and the delay before each.
-const SUMMARY_POLLS_MAX: usize = 6;
-const SUMMARY_POLL_INTERVAL: Micros = Micros::from_millis(100);
+const DIGEST_POLLS_MAX: usize = 6;
+const DIGEST_POLL_INTERVAL: Micros = Micros::from_millis(100);
 
 pub(super) fn status_page() -> HttpResponse {
     let mut response =
@@ -46,11 +46,11 @@ async fn get_health(inbox: &QuerySender) -> Option<ClusterHealth> {
         query(inbox, move |responder| Query::ClusterHealth { refresh_stale, responder })
     };
     let mut health = send_query(true).await;
-    for _ in 0..SUMMARY_POLLS_MAX {
+    for _ in 0..DIGEST_POLLS_MAX {
         if health.as_ref().is_none_or(|health| health.is_complete) {
             break;
         }
-        with_timeout(SUMMARY_POLL_INTERVAL, pending::<()>()).await;
+        with_timeout(DIGEST_POLL_INTERVAL, pending::<()>()).await;
         health = send_query(false).await;
     }
     health
@@ -65,7 +65,8 @@ pub(super) async fn handle_metrics(context: &Context<'_>) -> HttpResponse {
     };
     let sample = report
         .map(|report| Sample::new(report, (context.update_host_stats)(observation.host_stats)));
-    let scrape = Scrape { sample, digest: observation.digest.clone(), per_group_series };
+    let scrape =
+        Scrape { sample, health_digest: observation.health_digest.clone(), per_group_series };
     build_response(StatusCode::OK, Scrape::CONTENT_TYPE, scrape.encode().into())
 }
 
@@ -99,7 +100,7 @@ pub(super) async fn handle_health(&Context { inbox, .. }: &Context<'_>) -> HttpR
     let (reasons, warnings) = match node_report(inbox, false).await {
         Some(report) => (
             report.unready_reasons(),
-            observation.await.map(|it| it.digest.warnings()).unwrap_or_default(),
+            observation.await.map(|it| it.health_digest.warnings()).unwrap_or_default(),
         ),
         None => (vec![CORE_UNRESPONSIVE.to_owned()], Vec::new()),
     };

@@ -18,9 +18,9 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use super::timeout::POLL_INTERVAL;
 
 /// A minimal executor. Its eventfd is readable from a wake-up until the next loop iteration.
-pub(super) struct Poller(OwnedFd);
+pub(super) struct EventFdExecutor(OwnedFd);
 
-impl Poller {
+impl EventFdExecutor {
     pub(super) fn new() -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }
@@ -54,7 +54,7 @@ impl Poller {
     }
 }
 
-impl Wake for Poller {
+impl Wake for EventFdExecutor {
     fn wake(self: Arc<Self>) {
         // The write fails only when the counter is full, and then the descriptor is readable anyway.
         _ = rustix::io::write(&self.0, bytemuck::bytes_of(&1_u64));
@@ -90,7 +90,7 @@ impl Socket {
     }
 }
 
-/// A non-blocking socket that tells its [`Poller`] what to wait for.
+/// A non-blocking socket that tells its [`EventFdExecutor`] what to wait for.
 pub(super) struct PolledStream(Rc<Socket>);
 
 impl AsyncRead for PolledStream {

@@ -43,7 +43,7 @@ pub enum Query {
     /// Authorizes an HTTP request, and returns its user name and address.
     Authorize(AuthRequest, Responder<Result<String, AuthError>>),
     /// Requests the inputs of a backup: the nodes' addresses and credentials, the users and the settings.
-    BackupSource(Responder<BackupSource>),
+    BackupInputs(Responder<BackupSource>),
     /// Changes the table of users.
     EditUsers {
         /// The requester's user name and address, for the audit log.
@@ -75,10 +75,10 @@ pub enum Query {
         /// The requesting user, if the change should be recorded in the shard map's history.
         author: Option<String>,
         /// Receives the leader's response.
-        reply: Responder<AdminOutcome>,
+        responder: Responder<AdminOutcome>,
     },
     /// Sends a placement query or change to the shard master.
-    Placement {
+    ShardMaster {
         /// The placement query or change.
         operation: PlacementOperation,
         /// The requester's user name and address; empty for the node's own requests.
@@ -87,15 +87,15 @@ pub enum Query {
         responder: Responder<AdminOutcome>,
     },
     /// Reports this node's load or state to the shard master.
-    ReportToMaster(MasterRequest, Responder<AdminOutcome>),
+    ReportToShardMaster(MasterRequest, Responder<AdminOutcome>),
     /// Requests this node's current shard map.
     ShardMap(Responder<Box<dyn EncodableShardMap>>),
     /// Asks for the cluster version that is in force, as far as this node knows.
     ClusterVersion(Responder<ClusterVersion>),
     /// Publishes the latest result of the metrics sampler.
-    PublishSample {
+    PublishMetricsSample {
         /// The latest health summary and host statistics from the metrics sampling thread.
-        output: Arc<SamplerOutput>,
+        sampler_output: Arc<SamplerOutput>,
         /// The encoded health summary that is sent to other nodes.
         encoded_digest: Vec<u8>,
     },
@@ -115,7 +115,7 @@ pub enum Query {
         /// A new incarnation (data directory ID) to accept for the node before its identity is returned.
         new_incarnation: Option<Incarnation>,
         /// Receives the data directory IDs known for `node`, or `None` if it is not a peer of this node.
-        responder: Responder<Option<IdentityResult>>,
+        responder: Responder<Option<NodeIdentityResult>>,
     },
 }
 
@@ -143,19 +143,19 @@ pub enum StatusDetail {
 #[derive(Default)]
 pub struct SamplerOutput {
     /// The node's health and recent history.
-    pub digest: Arc<HealthDigest>,
+    pub health_digest: Arc<HealthDigest>,
     /// Process and machine statistics.
     pub host_stats: HostStats,
-    /// The shard master's answer to this node's report of its load.
+    /// The shard master's forecast of how spreading the slots would change throughput, sent in reply to a load report.
     pub load_forecast: Option<LoadForecast>,
     /// The shard master's last answer to this node's report of its state.
-    pub master_response: Option<Arc<PlanStatus>>,
+    pub shard_master_status: Option<Arc<PlanStatus>>,
 }
 
 impl SamplerOutput {
     /// Returns the nodes in the preferred zone for leaders; empty if no zone is preferred.
     pub fn leader_zone_nodes(&self) -> Vec<NodeId> {
-        let Some(policy) = self.master_response.as_ref().map(|it| &it.policy) else {
+        let Some(policy) = self.shard_master_status.as_ref().map(|it| &it.policy) else {
             return Vec::new();
         };
         policy.zones.iter().filter(|it| *it.1 == policy.leader_zone).map(|it| *it.0).collect()
@@ -163,7 +163,7 @@ impl SamplerOutput {
 }
 
 /// A node's identity and all group IDs, or an error if the disk is too full to record its new data directory ID.
-pub type IdentityResult = Result<(MemberIdentity, Vec<GroupId>), NoSpace>;
+pub type NodeIdentityResult = Result<(MemberIdentity, Vec<GroupId>), NoSpace>;
 
 /// Another node's accepted and rejected data directory IDs (incarnations), as known to this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

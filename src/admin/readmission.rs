@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use flume::Sender;
 use sunstar_base::{GroupId, Incarnation, NodeId};
-use sunstar_placement::Reason;
+use sunstar_placement::ChangeReason;
 use sunstar_reactor::{
     AdminOutcome, GroupMembers, GroupOperation, MapHistoryEntry, PlacementOperation,
 };
@@ -28,7 +28,7 @@ use super::threads;
 
 const LOG_TARGET: &str = "sunstar_io::admin::readmission";
 
-/// The timeout of one query to core 0. A failed readmission is retried while the node is rejected.
+/// The timeout of one query to core 0. Readmitting a node is retried for as long as the cluster rejects it.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How often a pending step of replacing a node's data directory is polled.
@@ -75,7 +75,7 @@ fn replace_node(node: NodeId, inbox: &QuerySender) {
     }
 }
 
-/// Accepts `node` if it reuses the ID of a removed node. Returns the accepted incarnation, if any.
+/// Lets `node` join if it reuses a removed node's ID. Returns the ID (incarnation) of its disk, if accepted.
 fn readmit_reused_id(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     let look_up = |new_incarnation| {
         query_core(inbox, |responder| Query::NodeIdentity { node, new_incarnation, responder })??
@@ -85,16 +85,16 @@ fn readmit_reused_id(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
     let &[incarnation] = &identity.refused[..] else { return None };
     let is_free = |&group: &GroupId| {
         let operation = GroupOperation::Members {};
-        let query = |reply| Query::Membership { group, operation, author: None, reply };
+        let query = |reply| Query::Membership { group, operation, author: None, responder: reply };
         let response = query_core(inbox, query);
         matches!(response, Some(AdminOutcome::Group(Ok(it))) if can_admit(&it, node, incarnation))
     };
-    // Check the groups first: that rules out a node that only lost its disk, without querying the shard master, which
-    // logs every query.
+    // Ask the groups before the shard master, because every query to the master goes into its log. The groups' answers
+    // already rule out a node that was never removed and only lost its disk.
     groups.iter().all(is_free).then_some(())?;
     let operation = PlacementOperation::History { last: usize::MAX };
-    let query = |responder| Query::Placement { operation, author: String::new(), responder };
-    let AdminOutcome::Placement(Ok(view)) = query_core(inbox, query)? else { return None };
+    let query = |responder| Query::ShardMaster { operation, author: String::new(), responder };
+    let AdminOutcome::ShardMaster(Ok(view)) = query_core(inbox, query)? else { return None };
     // Look `node` up again, because another node may have accepted a new data directory for it meanwhile.
     (was_removed(&identity, &view.history) && look_up(None)?.0 == identity).then_some(())?;
     look_up(Some(incarnation)).map(|_| incarnation)
@@ -102,7 +102,7 @@ fn readmit_reused_id(node: NodeId, inbox: &QuerySender) -> Option<Incarnation> {
 
 /// Whether the node is down, and its known data directory predates its last removal from the cluster.
 fn was_removed(identity: &MemberIdentity, history: &[MapHistoryEntry]) -> bool {
-    let removal = Reason::RemoveNode(identity.node).to_string();
+    let removal = ChangeReason::RemoveNode(identity.node).to_string();
     let removed = history.iter().rfind(|epoch| epoch.what == removal);
     !identity.up && removed.is_some_and(|epoch| identity.generation <= epoch.at_ms / 1_000)
 }
@@ -128,15 +128,15 @@ mod tests {
 
     #[test]
     fn only_an_incarnation_from_before_the_removal_is_replaced() {
-        let epoch = |second: u64, reason: Reason| MapHistoryEntry {
+        let epoch = |second: u64, reason: ChangeReason| MapHistoryEntry {
             at_ms: second * 1_000,
             what: reason.to_string(),
             ..MapHistoryEntry::default()
         };
         let history = [
-            epoch(10, Reason::RemoveNode(NodeId(44))),
-            epoch(20, Reason::RemoveNode(N4)),
-            epoch(30, Reason::AddNode(N4)),
+            epoch(10, ChangeReason::RemoveNode(NodeId(44))),
+            epoch(20, ChangeReason::RemoveNode(N4)),
+            epoch(30, ChangeReason::AddNode(N4)),
         ];
         let known = |generation, up| MemberIdentity {
             node: N4,

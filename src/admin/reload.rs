@@ -18,7 +18,7 @@ pub struct UnappliedSetting {
 
 impl UnappliedSetting {
     /// Returns the notice that the password setting has no effect once the cluster stores its users.
-    pub fn password_ignored() -> Self {
+    pub fn password_ignored_notice() -> Self {
         let reason = "it gives only the first password, and the cluster has stored its users: \
                       change the password with `sunstar ctl user set`";
         Self { setting: "security.password_file", reason: reason.to_owned() }

@@ -39,7 +39,7 @@ use super::context::Context;
 use super::http::{HttpResponse, refusal, result_response, text};
 use super::query::{MemberIdentity, Query, QuerySender, query};
 
-const CONCURRENT_QUERIES: usize = 64;
+const CONCURRENT_GROUP_QUERIES: usize = 64;
 
 /// The progress of replacing a node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,12 +54,12 @@ pub struct Replacement {
     /// so its replacement does not count as done.
     pub up: bool,
     /// The progress in each group that the node belongs to.
-    pub groups: Vec<GroupReplacement>,
+    pub groups: Vec<GroupReplacementProgress>,
 }
 
 /// The progress of a node's replacement in one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupReplacement {
+pub struct GroupReplacementProgress {
     /// The group's ID.
     pub group: GroupId,
     /// How far this group has progressed in replacing the member.
@@ -134,11 +134,11 @@ pub(super) async fn advance_replacement(
     inbox: &QuerySender,
 ) -> Result<Replacement, GroupRefusal> {
     let (identity, all) = identity_of(node, None, inbox).await?;
-    let incarnation = choose(&identity, wanted)?;
-    // A node's first incarnation (data directory ID) is accepted implicitly, so groups need not record it.
+    let incarnation = choose_incarnation(&identity, wanted)?;
+    // Groups accept a node's original data directory (its first incarnation) without having to record its ID.
     let is_first = identity.generation == 0 && identity.incarnation == Some(incarnation);
     let (mut groups, mut is_named) = (Vec::new(), false);
-    for some in all.chunks(CONCURRENT_QUERIES) {
+    for some in all.chunks(CONCURRENT_GROUP_QUERIES) {
         let send_query = |&group| query_group(group, GroupOperation::Members {}, inbox);
         let responses: Vec<_> = some.iter().map(send_query).collect();
         for (&group, answered) in some.iter().zip(responses) {
@@ -160,19 +160,20 @@ pub(super) async fn advance_replacement(
     let up = accepted && identity.up;
     if out && !accepted {
         // Check again, because the node may have returned with its old data directory while the groups were updated.
-        choose(&identity_of(node, None, inbox).await?.0, Some(incarnation))?;
+        choose_incarnation(&identity_of(node, None, inbox).await?.0, Some(incarnation))?;
         identity_of(node, Some(incarnation), inbox).await?;
         accepted = true;
     }
     Ok(Replacement { node, incarnation, accepted, up, groups })
 }
 
-fn choose(
+fn choose_incarnation(
     identity: &MemberIdentity,
     wanted: Option<Incarnation>,
 ) -> Result<Incarnation, GroupRefusal> {
     let MemberIdentity { node, incarnation: known, generation, .. } = *identity;
-    // The data directory that is already accepted may be chosen too, because some groups may still have to add it.
+    // A replacement may be half done: the node's new data directory is accepted, but some groups have not added it yet.
+    // So the operator may choose that directory again.
     let present = known.filter(|_| generation > 0 || identity.up);
     let incarnation = match (wanted, &identity.refused[..]) {
         (Some(wanted), refused) if refused.contains(&wanted) || present == Some(wanted) => wanted,
@@ -210,7 +211,7 @@ async fn replace_in_group(
     incarnation: Incarnation,
     members: Result<GroupMembers, GroupRefusal>,
     inbox: &QuerySender,
-) -> Result<Option<GroupReplacement>, GroupRefusal> {
+) -> Result<Option<GroupReplacementProgress>, GroupRefusal> {
     let begun = ReplacementStep::Begun;
     let members = match members {
         Ok(members) if !is_member(&members, node) => return Ok(None),
@@ -221,10 +222,12 @@ async fn replace_in_group(
     match members {
         Ok(members) => {
             let step = current_step(&members, node, incarnation);
-            Ok(Some(GroupReplacement { group, step, trouble: None }))
+            Ok(Some(GroupReplacementProgress { group, step, trouble: None }))
         }
         Err(refusal) if refusal.reason == GroupError::NodeUp => Err(refusal),
-        Err(refusal) => Ok(Some(GroupReplacement { group, step: begun, trouble: Some(refusal) })),
+        Err(refusal) => {
+            Ok(Some(GroupReplacementProgress { group, step: begun, trouble: Some(refusal) }))
+        }
     }
 }
 
@@ -253,8 +256,12 @@ fn query_group(
     operation: GroupOperation,
     inbox: &QuerySender,
 ) -> impl Future<Output = Result<GroupMembers, GroupRefusal>> + use<> {
-    let answered =
-        query(inbox, move |reply| Query::Membership { group, operation, author: None, reply });
+    let answered = query(inbox, move |responder| Query::Membership {
+        group,
+        operation,
+        author: None,
+        responder,
+    });
     async move {
         if let Some(AdminOutcome::Group(answer)) = answered.await {
             return answer;

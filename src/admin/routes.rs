@@ -4,49 +4,49 @@ use std::pin::Pin;
 
 use hyper::{Method, StatusCode};
 
+use super::cluster::{self, handle_get_shard_map, handle_group_request, handle_placement};
 use super::context::Context;
 use super::http::{HttpResponse, text};
+use super::monitoring::{
+    handle_health, handle_keyspace_usage, handle_metrics, handle_overview, handle_readiness,
+    handle_status, status_page,
+};
 use super::permission::Permission::{
     self, ChangeCluster, EditUsers, ListUsers, ManageNode, ReadKeyNames, ReadStatus,
 };
-use super::{cluster, monitoring, replacement, users};
+use super::replacement::handle_member_route;
+use super::users;
 use RouteAccess::{DependsOnBody, Public, Requires};
 
 /// Every route of the administration port. HEAD is served wherever GET is.
 pub static ROUTES: &[Route] = &[
-    get_route("/", Requires(ReadStatus), |_| Box::pin(async { monitoring::status_page() })),
-    get_route("/overview", Requires(ReadStatus), |call| {
-        Box::pin(monitoring::handle_overview(call))
-    })
-    .with_example(None),
-    get_route("/usage", Requires(ReadKeyNames), |call| {
-        Box::pin(monitoring::handle_keyspace_usage(call))
-    })
-    .with_example(None),
-    get_route("/metrics", Requires(ReadStatus), |call| Box::pin(monitoring::handle_metrics(call))),
+    get_route("/", Requires(ReadStatus), |_| Box::pin(async { status_page() })),
+    get_route("/overview", Requires(ReadStatus), |call| Box::pin(handle_overview(call)))
+        .with_example_path(None),
+    get_route("/usage", Requires(ReadKeyNames), |call| Box::pin(handle_keyspace_usage(call)))
+        .with_example_path(None),
+    get_route("/metrics", Requires(ReadStatus), |call| Box::pin(handle_metrics(call))),
     get_route("/livez", Public, |_| Box::pin(async { text(StatusCode::OK, "ok\n") })),
-    get_route("/readyz", Public, |call| Box::pin(monitoring::handle_readiness(call))),
-    get_route("/health", Requires(ReadStatus), |call| Box::pin(monitoring::handle_health(call))),
-    get_route("/status", Requires(ReadStatus), |call| Box::pin(monitoring::handle_status(call))),
-    get_route("/placement", Requires(ReadStatus), |call| Box::pin(cluster::handle_placement(call))),
+    get_route("/readyz", Public, |call| Box::pin(handle_readiness(call))),
+    get_route("/health", Requires(ReadStatus), |call| Box::pin(handle_health(call))),
+    get_route("/status", Requires(ReadStatus), |call| Box::pin(handle_status(call))),
+    get_route("/placement", Requires(ReadStatus), |call| Box::pin(handle_placement(call))),
     post_route("/placement", DependsOnBody(cluster::placement_permission), |call| {
-        Box::pin(cluster::handle_placement(call))
+        Box::pin(handle_placement(call))
     }),
-    get_route("/map", Requires(ReadStatus), |call| Box::pin(cluster::handle_map(call))),
-    get_route("/group/<id>", Requires(ReadStatus), |call| Box::pin(cluster::handle_group(call)))
-        .with_example(Some("/group/1")),
+    get_route("/map", Requires(ReadStatus), |call| Box::pin(handle_get_shard_map(call))),
+    get_route("/group/<id>", Requires(ReadStatus), |call| Box::pin(handle_group_request(call)))
+        .with_example_path(Some("/group/1")),
     post_route("/group/<id>", DependsOnBody(cluster::group_permission), |call| {
-        Box::pin(cluster::handle_group(call))
+        Box::pin(handle_group_request(call))
     }),
-    get_route("/member/<node>", Requires(ReadStatus), |call| {
-        Box::pin(replacement::handle_member_route(call))
-    })
-    .with_example(Some("/member/n2")),
+    get_route("/member/<node>", Requires(ReadStatus), |call| Box::pin(handle_member_route(call)))
+        .with_example_path(Some("/member/n2")),
     post_route("/member/<node>", Requires(ChangeCluster), |call| {
-        Box::pin(replacement::handle_member_route(call))
+        Box::pin(handle_member_route(call))
     }),
     get_route("/users", Requires(ListUsers), |call| Box::pin(users::handle_users(call)))
-        .with_example(None),
+        .with_example_path(None),
     post_route("/users", Requires(EditUsers), |call| Box::pin(users::edit_users(call))),
     post_route("/reload", Requires(ManageNode), |call| Box::pin(users::handle_reload(call))),
 ];
@@ -82,7 +82,7 @@ const fn post_route(path: &'static str, permission: RouteAccess, handler: Handle
 }
 
 impl Route {
-    const fn with_example(self, example_path: Option<&'static str>) -> Self {
+    const fn with_example_path(self, example_path: Option<&'static str>) -> Self {
         Self { example_path, ..self }
     }
 

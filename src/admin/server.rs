@@ -1,6 +1,6 @@
 //! Runs the administration port's connections, as tasks of one glommio executor per node.
 //!
-//! glommio needs `io_uring` and 512 KiB of lockable memory. Without them a [`Poller`] runs the same tasks.
+//! glommio needs `io_uring` and 512 KiB of lockable memory. Without them a [`EventFdExecutor`] runs the same tasks.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -28,7 +28,7 @@ use super::cluster_header;
 use super::context::HostStatsUpdater;
 use super::csrf::HostNames;
 use super::http::text;
-use super::poller::Poller;
+use super::poller::EventFdExecutor;
 use super::query::{Query, QuerySender};
 use super::routes::RequestTarget;
 use super::threads;
@@ -82,7 +82,7 @@ impl Server {
         allows_io_uring: bool,
     ) -> io::Result<Self> {
         let (connections, arrivals) = flume::unbounded();
-        let poller = Poller::new()?;
+        let poller = EventFdExecutor::new()?;
         threads::spawn("admin", move || {
             if allows_io_uring {
                 run_on_glommio(&arrivals);
@@ -132,7 +132,7 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ConnectionContext)>) {
     match builder.make() {
         Ok(executor) => executor.run(async {
             while let Ok((stream, visit)) = arrivals.recv_async().await {
-                glommio::spawn_local(glommio_task(stream, visit)).detach();
+                glommio::spawn_local(serve_connection_on_glommio(stream, visit)).detach();
             }
         }),
         Err(error) => {
@@ -142,7 +142,7 @@ fn run_on_glommio(arrivals: &flume::Receiver<(TcpStream, ConnectionContext)>) {
 }
 
 #[expect(unsafe_code, reason = "the runtime takes a socket that others accepted only by number")]
-async fn glommio_task(stream: TcpStream, visit: ConnectionContext) {
+async fn serve_connection_on_glommio(stream: TcpStream, visit: ConnectionContext) {
     // SAFETY: the descriptor was just given up by its owner, and it is a connected socket.
     let stream = unsafe { glommio::net::TcpStream::from_raw_fd(stream.into_raw_fd()) };
     with_periodic_wake(serve_connection(stream, visit)).await;

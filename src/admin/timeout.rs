@@ -1,4 +1,4 @@
-//! Timeouts for the port's futures.
+//! Timeouts for the futures of the admin HTTP server.
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -19,7 +19,7 @@ pub(super) struct Transport<S> {
     /// Plaintext that hyper has not yet read.
     input: VecDeque<u8>,
     /// TLS records not yet written to the socket.
-    output: Vec<u8>,
+    unsent_tls_records: Vec<u8>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
@@ -28,7 +28,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
         let mut first = [0];
         let count = stream.read(&mut first).await?;
         let tls = tls.filter(|_| first == [HANDSHAKE_BYTE]).map(NodeTls::accept_client);
-        let mut transport = Self { stream, tls, input: VecDeque::new(), output: Vec::new() };
+        let mut transport =
+            Self { stream, tls, input: VecDeque::new(), unsent_tls_records: Vec::new() };
         transport.push_input(&first[..count])?;
         poll_fn(|context| transport.poll_fill(context)).await?;
         Ok(transport)
@@ -63,12 +64,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Transport<S> {
 
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if let Some(tunnel) = &mut self.tls {
-            tunnel.flush(&mut self.output);
+            tunnel.flush(&mut self.unsent_tls_records);
         }
-        while !self.output.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))? {
+        while !self.unsent_tls_records.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent_tls_records))?
+            {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                count => _ = self.output.drain(..count),
+                count => _ = self.unsent_tls_records.drain(..count),
             }
         }
         Poll::Ready(Ok(()))

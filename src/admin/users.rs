@@ -39,7 +39,7 @@ pub enum UserOperation {
 }
 
 pub(super) async fn handle_users(context: &Context<'_>) -> HttpResponse {
-    let source = query(context.inbox, Query::BackupSource).await;
+    let source = query(context.inbox, Query::BackupInputs).await;
     json(StatusCode::OK, source.map(|it| it.users_and_settings).as_ref())
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
         }
         Ok(UserOperation::Delete { name }) => Edit::DeleteUsers(vec![name.into()]),
         Ok(UserOperation::Configure { settings }) => {
-            let source = query(context.inbox, Query::BackupSource).await;
+            let source = query(context.inbox, Query::BackupInputs).await;
             if source.is_none_or(|it| it.users_and_settings.settings.is_none()) {
                 let message = "settings need version 5 of the cluster";
                 return reject(GroupError::Refused, message, "finish the upgrade");
@@ -65,7 +65,7 @@ pub(super) async fn edit_users(context: &Context<'_>) -> HttpResponse {
                     }
                 }
             }
-            Edit::Configure(changes)
+            Edit::ConfigSet(changes)
         }
         Err(cause) => return text(StatusCode::BAD_REQUEST, cause),
     };
@@ -92,7 +92,7 @@ pub(super) async fn handle_reload(&Context { inbox, .. }: &Context<'_>) -> HttpR
         Err(cause) => return reject(GroupError::Invalid, &cause, "nothing was changed"),
     };
     if query(inbox, Query::IsPasswordIgnored).await == Some(true) {
-        unchanged.push(UnappliedSetting::password_ignored());
+        unchanged.push(UnappliedSetting::password_ignored_notice());
     }
     // The status query acts as a barrier: each core answers it only after applying the new settings.
     let report =

@@ -6,8 +6,8 @@ use crate::files::{FILE_BYTES_MAX, FileError, MAGIC};
 
 const FORMAT_VERSION: [u8; 4] = 2_u32.to_le_bytes();
 
-/// The compression level, at which one thread keeps up with several nodes at the default rate. From level 4 on,
-/// Zstandard may want a strategy that `.cargo/config.toml` leaves out of the build.
+/// The Zstandard level: fast enough for one thread to compress what several nodes send at the default backup rate.
+/// Levels from 4 on may need an algorithm that `.cargo/config.toml` leaves out of the build.
 const ZSTD_LEVEL: i32 = 3;
 
 /// Compresses the contents of a backup file.

@@ -8,18 +8,18 @@ use sunstar_wire::backup::{
     BackupStep, FETCH_SLOTS_MAX, FetchReply, FetchRequest, SNAPSHOT_LIFETIME,
 };
 
-use crate::cut::{ConsistentCut, CutFinder};
+use crate::cut::{ConsistentCut, ConsistentCutFinder};
 use crate::files::{BackupIds, BackupWriter, FILE_TARGET_BYTES, FileError, RestorePoint, Verifier};
-use crate::io::{BackupError, BackupIo, Progress, Replica, Request, request_all};
+use crate::io::{BackupError, BackupIo, Progress, ReplicaId, Request, request_replicas};
 use crate::source_queue::SourceQueue;
 
-/// An open backup, to which restore points can be added.
+/// A backup that is being written. Each further copy of the cluster's changes adds a restore point to it.
 pub struct Backup {
     id: u64,
     writer: BackupWriter,
-    cut_finder: CutFinder,
-    /// Each group's log index in the last consistent cluster state that this process found.
-    log_indices: VecMap<GroupId, Index>,
+    cut_finder: ConsistentCutFinder,
+    /// Each group's log index in the latest cluster-wide consistent snapshot that this backup process took.
+    log_indexes: VecMap<GroupId, Index>,
 }
 
 /// The slots that remain to be copied from one replica.
@@ -36,7 +36,7 @@ impl Backup {
     /// # Errors
     /// If the file cannot be stored.
     pub fn create(host: &mut dyn BackupIo, identity: BackupIds) -> Result<Self, BackupError> {
-        let mut backup = Self::resume(Verifier::with_identity(identity));
+        let mut backup = Self::resume(Verifier::from_backup_ids(identity));
         backup.flush(host)?;
         host.sync()?;
         Ok(backup)
@@ -44,18 +44,22 @@ impl Backup {
 
     /// Continues a backup whose files have all been read by the verifier `chain`.
     pub fn resume(chain: Verifier) -> Self {
-        let id = chain.identity().backup_id;
+        let id = chain.backup_ids().backup_id;
         let writer = BackupWriter::new(chain);
-        Self { id, writer, cut_finder: CutFinder::new(id), log_indices: VecMap::new() }
+        let cut_finder = ConsistentCutFinder::new(id);
+        Self { id, writer, cut_finder, log_indexes: VecMap::new() }
     }
 
     /// Adds a restore point: finds a consistent state of the cluster, and stores the changes up to it.
     ///
     /// # Errors
     /// If the cluster or the store fails.
-    pub fn add_point(&mut self, host: &mut dyn BackupIo) -> Result<RestorePoint, BackupError> {
+    pub fn add_restore_point(
+        &mut self,
+        host: &mut dyn BackupIo,
+    ) -> Result<RestorePoint, BackupError> {
         let moment = self.cut_finder.find_consistent_cut(host)?;
-        self.check_no_rollback(&moment)?;
+        self.check_log_indexes_monotonic(&moment)?;
         let copied = self.copy_slots(host, &moment);
         // Sync even after a transient failure, so that the copied data survives if the caller gives up.
         if !matches!(copied, Err(BackupError::Fatal(_))) {
@@ -66,16 +70,17 @@ impl Backup {
             && let Some(refusal) = host.refusal_amid_restore()
         {
             // Keep the pinned snapshot if a retry is possible, so that the retry copies only later changes.
-            self.cut_finder
-                .retain_snapshot_pins(host, u8::from(matches!(refusal, BackupError::Transient(_))));
+            let may_retry = matches!(refusal, BackupError::Transient(_));
+            self.cut_finder.release_older_snapshots(host, u8::from(may_retry));
             return Err(refusal);
         }
-        let dates = Slot::all().zip(&moment.slot_sources).map(|(slot, holder)| (slot, holder.1));
+        let dates =
+            Slot::all().zip(&moment.source_replica_by_slot).map(|(slot, holder)| (slot, holder.1));
         let cut = self.writer.push_restore_point(moment.time, dates.collect());
         let cut = cut.map_err(|damage| BackupError::Fatal(damage.to_string()))?;
         self.flush(host)?;
         host.sync()?;
-        self.cut_finder.retain_snapshot_pins(host, 1);
+        self.cut_finder.release_older_snapshots(host, 1);
         Ok(cut)
     }
 
@@ -87,14 +92,14 @@ impl Backup {
 
     /// Lets the replicas free their pinned snapshots. A later restore point must copy every changed slot in full.
     pub fn finish(self, host: &mut dyn BackupIo) {
-        self.cut_finder.retain_snapshot_pins(host, 0);
+        self.cut_finder.release_older_snapshots(host, 0);
     }
 
-    /// Fails if a group's log index has decreased since the last consistent state. Those are linearizable, so the
-    /// cluster was rebuilt or has lost writes, and its state must not become the newest restore point.
-    fn check_no_rollback(&mut self, cut: &ConsistentCut) -> Result<(), BackupError> {
-        for (Replica { group, .. }, pin) in &cut.snapshots {
-            if self.log_indices.insert(*group, pin.index).is_some_and(|last| pin.index < last) {
+    /// Fails if a group's log index is lower than in the backup's previous snapshots. Snapshots are linearizable, so
+    /// the cluster must have been rebuilt or lost writes, and its state must not become the newest restore point.
+    fn check_log_indexes_monotonic(&mut self, cut: &ConsistentCut) -> Result<(), BackupError> {
+        for (ReplicaId { group, .. }, pin) in &cut.snapshots {
+            if self.log_indexes.insert(*group, pin.index).is_some_and(|last| pin.index < last) {
                 return Err(BackupError::Fatal(format!(
                     "{group} has lost writes since the last cut, as in a cluster that was rebuilt; keep this backup, and \
                      choose a new location"
@@ -115,7 +120,7 @@ impl Backup {
         tasks.keys().for_each(|&source| rotation.push_back(source));
         while let Some(shares) = rotation.take_next(host.exchange_bytes_max()) {
             let sources: Vec<_> = shares.keys().copied().collect();
-            let responses = request_all(host, &sources, |source| {
+            let responses = request_replicas(host, &sources, |source| {
                 let (CopyTask { slots, next_chunk }, index) =
                     (&tasks[&source], cut.snapshots[&source].index);
                 let stored = |&slot| (slot, self.writer.verifier().content_hash(slot));
@@ -128,8 +133,8 @@ impl Backup {
             for (source, response) in sources.into_iter().zip(responses) {
                 let task = tasks.get_mut(&source).expect("each turn has its task");
                 let (response, before) = (response?, task.slots.len());
-                let bytes = self.store_response(host, source, task, &response.value)?;
-                is_urgent |= response.forbids_throttling;
+                let bytes = self.store_fetched_chunks(host, source, task, &response.value)?;
+                is_urgent |= response.needs_full_speed_copy;
                 *paced.entry(source.node).or_default() += bytes;
                 slots_left -= before - task.slots.len();
                 if task.slots.len() == before {
@@ -150,9 +155,9 @@ impl Backup {
     }
 
     /// Returns the slots to copy from each replica, skipping groups whose content the backup already has.
-    fn plan_copy_tasks(&self, cut: &ConsistentCut) -> VecMap<Replica, CopyTask> {
-        let mut tasks: VecMap<Replica, CopyTask> = VecMap::new();
-        for (slot, (source, _)) in Slot::all().zip(&cut.slot_sources) {
+    fn plan_copy_tasks(&self, cut: &ConsistentCut) -> VecMap<ReplicaId, CopyTask> {
+        let mut tasks: VecMap<ReplicaId, CopyTask> = VecMap::new();
+        for (slot, (source, _)) in Slot::all().zip(&cut.source_replica_by_slot) {
             tasks.entry(*source).or_default().slots.push_back(slot);
         }
         tasks.retain(|source, task| {
@@ -162,11 +167,11 @@ impl Backup {
         tasks
     }
 
-    /// Stores the chunks of one response. Returns the size of those that belong to full, non-incremental slot copies.
-    fn store_response(
+    /// Adds one response's slot data to the backup. Returns the bytes of full slot copies, excluding incremental ones.
+    fn store_fetched_chunks(
         &mut self,
         host: &mut dyn BackupIo,
-        source: Replica,
+        source: ReplicaId,
         task: &mut CopyTask,
         response: &[u8],
     ) -> Result<usize, BackupError> {
@@ -175,8 +180,8 @@ impl Backup {
         for bytes in fetched.chunks {
             let piece =
                 self.writer.push_chunk(bytes).map_err(|it| corruption_error(source, &it))?;
-            task.next_chunk = if piece.ends_round { 0 } else { piece.sequence + 1 };
-            whole_bytes += if piece.old_hash == 0 { bytes.len() } else { 0 };
+            task.next_chunk = if piece.is_last { 0 } else { piece.sequence + 1 };
+            whole_bytes += if piece.hash_before == 0 { bytes.len() } else { 0 };
             if self.writer.buffered_bytes() >= FILE_TARGET_BYTES {
                 self.flush(host)?;
             }
@@ -189,7 +194,7 @@ impl Backup {
     fn renew_snapshot_pins(&self, host: &mut dyn BackupIo, renewed: &mut WallTime) {
         if host.now().0.abs_diff(renewed.0) > SNAPSHOT_LIFETIME.0 / 8 {
             *renewed = host.now();
-            self.cut_finder.retain_snapshot_pins(host, u8::MAX);
+            self.cut_finder.release_older_snapshots(host, u8::MAX);
         }
     }
 
@@ -200,7 +205,7 @@ impl Backup {
 }
 
 /// Builds a fatal error for a corrupt chunk. Frames have checksums, so the replica's memory is bad and retries would fail.
-fn corruption_error(source: Replica, damage: &FileError) -> BackupError {
+fn corruption_error(source: ReplicaId, damage: &FileError) -> BackupError {
     let cause = source.transient_error(damage);
     BackupError::Fatal(format!("{cause}; restart that node, then run the command again"))
 }

@@ -18,19 +18,19 @@
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{GroupId, Micros, NodeId, SLOT_COUNT, Slot, WallTime};
-use sunstar_wire::backup::{BackupStep, PAUSE_MAX, PinnedSnapshotInfo};
+use sunstar_wire::backup::{BackupStep, PinnedSnapshotInfo, WRITE_PAUSE_MAX};
 use sunstar_wire::map::ClusterView;
 
-use crate::io::{BackupError, BackupIo, Replica, Request, request_all};
+use crate::io::{BackupError, BackupIo, ReplicaId, Request, request_replicas};
 
 /// The initial time limit for pausing writes. It grows if the cluster is too slow.
 const WRITE_PAUSE_MIN: Micros = Micros::from_millis(100);
 
-/// The longest time for which a write pause is renewed.
-const RENEWED_WRITE_PAUSE_MAX: Micros = Micros::from_secs(8);
+/// The longest total time for which a backup keeps the cluster's writes paused by renewing the pause.
+const TOTAL_WRITE_PAUSE_MAX: Micros = Micros::from_secs(8);
 
 /// The most attempts to pin consistent snapshots within one write pause.
-const PIN_ATTEMPTS_MAX: usize = 32;
+const SNAPSHOT_PIN_ATTEMPTS_MAX: usize = 32;
 
 /// How long to wait for a failing source replica before switching, since another one must resend whole slots.
 const SOURCE_TIMEOUT: Micros = Micros::from_secs(2);
@@ -38,26 +38,26 @@ const SOURCE_TIMEOUT: Micros = Micros::from_secs(2);
 /// A consistent state of the cluster, as snapshots pinned on the source replicas.
 pub(crate) struct ConsistentCut {
     pub(crate) time: WallTime,
-    pub(crate) snapshots: VecMap<Replica, PinnedSnapshotInfo>,
+    pub(crate) snapshots: VecMap<ReplicaId, PinnedSnapshotInfo>,
     /// For each slot, the replica that has its data, and the offset that converts its expiry times to wall-clock time.
-    pub(crate) slot_sources: Vec<(Replica, i64)>,
+    pub(crate) source_replica_by_slot: Vec<(ReplicaId, i64)>,
 }
 
-pub(crate) struct CutFinder {
+pub(crate) struct ConsistentCutFinder {
     backup_id: u64,
     /// The node that each group is copied from, and the time since which that node has been failing.
     source_nodes: VecMap<GroupId, (NodeId, Option<WallTime>)>,
     write_pause_limit: Micros,
-    renews_write_pause: bool,
+    must_renew_write_pause: bool,
 }
 
-impl CutFinder {
+impl ConsistentCutFinder {
     pub(crate) const fn new(backup_id: u64) -> Self {
         Self {
             backup_id,
             source_nodes: VecMap::new(),
             write_pause_limit: WRITE_PAUSE_MIN,
-            renews_write_pause: false,
+            must_renew_write_pause: false,
         }
     }
 
@@ -67,42 +67,42 @@ impl CutFinder {
     ) -> Result<ConsistentCut, BackupError> {
         let map = host.map()?;
         let (sources, paused) = self.choose_replicas(host, &map)?;
-        let collected = if std::mem::take(&mut self.renews_write_pause) {
-            self.pin_snapshots_in_long_pause(host, &sources, &paused)
+        let collected = if std::mem::take(&mut self.must_renew_write_pause) {
+            self.pin_snapshots_renewing_pause(host, &sources, &paused)
         } else {
-            self.pin_until_consistent(host, &sources, &paused, None)
+            self.pin_consistent_snapshots(host, &sources, &paused, None)
         };
-        request_all(host, &paused, |replica| {
+        request_replicas(host, &paused, |replica| {
             let pin = collected.as_ref().ok().and_then(|(_, snapshots)| snapshots.get(&replica));
-            let keep_index = pin.map(|it| it.index);
-            Request::Backup(self.backup_id, BackupStep::Resume { keep_index })
+            let snapshot_index_to_keep = pin.map(|it| it.index);
+            Request::Backup(self.backup_id, BackupStep::Resume { snapshot_index_to_keep })
         });
         let (time, snapshots) = collected?;
         let has_all_groups = snapshots.len() == map.groups.len()
             && snapshots.values().all(|it| it.epoch <= map.epoch);
-        let slot_sources = locate_slots(&snapshots, has_all_groups)?;
-        Ok(ConsistentCut { time, snapshots, slot_sources })
+        let source_replica_by_slot = locate_slots(&snapshots, has_all_groups)?;
+        Ok(ConsistentCut { time, snapshots, source_replica_by_slot })
     }
 
     /// Asks the source replicas to keep only their newest `count` snapshots. If a request is lost, they expire later.
-    pub(crate) fn retain_snapshot_pins(&self, host: &mut dyn BackupIo, count: u8) {
+    pub(crate) fn release_older_snapshots(&self, host: &mut dyn BackupIo, count: u8) {
         let sources: Vec<_> = self.source_replicas().collect();
-        request_all(host, &sources, |_| {
+        request_replicas(host, &sources, |_| {
             Request::Backup(self.backup_id, BackupStep::KeepSnapshots { count })
         });
     }
 
-    fn source_replicas(&self) -> impl Iterator<Item = Replica> {
-        self.source_nodes.iter().map(|(&group, &(node, _))| Replica { group, node })
+    fn source_replicas(&self) -> impl Iterator<Item = ReplicaId> {
+        self.source_nodes.iter().map(|(&group, &(node, _))| ReplicaId { group, node })
     }
 
-    /// Returns the replicas to copy from, and a superset whose writes must be paused. All have just answered a read, so
-    /// clients are not paused while the backup waits for a group that is down or for a new connection.
+    /// Returns two lists: the replicas to copy from, and all replicas whose writes must be paused. Each has just
+    /// answered a test read, so the pause is not prolonged by opening a connection or by a group that is down.
     fn choose_replicas(
         &mut self,
         host: &mut dyn BackupIo,
         map: &ClusterView,
-    ) -> Result<(Vec<Replica>, Vec<Replica>), BackupError> {
+    ) -> Result<(Vec<ReplicaId>, Vec<ReplicaId>), BackupError> {
         let members: VecMap<_, _> = map.groups.iter().map(|it| (it.group, &it.members)).collect();
         let owners: VecSet<_> = map.slots.iter().map(|run| run.group).collect();
         self.source_nodes
@@ -110,11 +110,11 @@ impl CutFinder {
         let mut candidates: Vec<_> = self.source_replicas().collect();
         for view in &map.groups {
             let leaders = view.other_leaders.iter().chain([&view.leader]);
-            candidates.extend(leaders.map(|&node| Replica { group: view.group, node }));
+            candidates.extend(leaders.map(|&node| ReplicaId { group: view.group, node }));
         }
         candidates.cold_sort();
         candidates.dedup();
-        let responses = request_all(host, &candidates, |_| Request::Read);
+        let responses = request_replicas(host, &candidates, |_| Request::Read);
         let probes: Vec<_> = candidates.into_iter().zip(responses).collect();
         let (mut sources, mut paused, mut failure) = (Vec::new(), Vec::new(), None);
         for probes in probes.chunk_by(|a, b| a.0.group == b.0.group) {
@@ -132,8 +132,8 @@ impl CutFinder {
 
     /// Picks the replica to copy a group from, among the responding replicas `up`. Returns `None` if there is none, or
     /// while waiting for the previously used replica to recover.
-    fn choose_source(&mut self, now: WallTime, up: &[Replica]) -> Option<Replica> {
-        let Replica { group, node: first } = *up.first()?;
+    fn choose_source(&mut self, now: WallTime, up: &[ReplicaId]) -> Option<ReplicaId> {
+        let ReplicaId { group, node: first } = *up.first()?;
         let (node, failing) = self.source_nodes.entry(group).or_insert((first, None));
         if !up.iter().any(|replica| replica.node == *node) {
             if now.0.abs_diff(failing.get_or_insert(now).0) < SOURCE_TIMEOUT.0 {
@@ -142,47 +142,49 @@ impl CutFinder {
             *node = first;
         }
         *failing = None;
-        Some(Replica { group, node: *node })
+        Some(ReplicaId { group, node: *node })
     }
 
-    /// Makes the replicas hold mutually consistent snapshots, while `host` keeps extending a pause of their writes.
-    fn pin_snapshots_in_long_pause(
+    /// Makes the replicas keep snapshots of one common instant. Writes stay paused meanwhile: `host` renews the pause.
+    fn pin_snapshots_renewing_pause(
         &mut self,
         host: &mut dyn BackupIo,
-        sources: &[Replica],
-        paused: &[Replica],
-    ) -> Result<(WallTime, VecMap<Replica, PinnedSnapshotInfo>), BackupError> {
-        // Renew the write pause under another ID. With the backup's own ID, a renewal would replace its snapshot request.
+        sources: &[ReplicaId],
+        paused: &[ReplicaId],
+    ) -> Result<(WallTime, VecMap<ReplicaId, PinnedSnapshotInfo>), BackupError> {
+        // Renew the write pause under a different backup ID. A renewal is itself a snapshot request, so under the same
+        // ID it would replace the real one.
         let renewer = !self.backup_id;
         let renewal =
-            Request::Backup(renewer, BackupStep::PinSnapshot { proposal_pause: PAUSE_MAX });
+            Request::Backup(renewer, BackupStep::PinSnapshot { proposal_pause: WRITE_PAUSE_MAX });
         let renewals: Vec<_> = paused.iter().map(|&replica| (replica, renewal.clone())).collect();
-        let until = WallTime(host.now().0 + RENEWED_WRITE_PAUSE_MAX.0);
-        host.repeat(&renewals, RENEWED_WRITE_PAUSE_MAX);
-        let collected = self.pin_until_consistent(host, sources, paused, Some(until));
+        let until = WallTime(host.now().0 + TOTAL_WRITE_PAUSE_MAX.0);
+        host.repeat(&renewals, TOTAL_WRITE_PAUSE_MAX);
+        let collected = self.pin_consistent_snapshots(host, sources, paused, Some(until));
         host.repeat(&[], Micros(0));
-        request_all(host, paused, |_| {
-            Request::Backup(renewer, BackupStep::Resume { keep_index: None })
+        request_replicas(host, paused, |_| {
+            Request::Backup(renewer, BackupStep::Resume { snapshot_index_to_keep: None })
         });
         collected
     }
 
-    /// Pins snapshots repeatedly until linearizable reads confirm that they are consistent.
-    fn pin_until_consistent(
+    /// Has each source replica keep a snapshot, and repeats until linearizable reads show that all are of one instant.
+    fn pin_consistent_snapshots(
         &mut self,
         host: &mut dyn BackupIo,
-        sources: &[Replica],
-        paused: &[Replica],
+        sources: &[ReplicaId],
+        paused: &[ReplicaId],
         renewed_until: Option<WallTime>,
-    ) -> Result<(WallTime, VecMap<Replica, PinnedSnapshotInfo>), BackupError> {
+    ) -> Result<(WallTime, VecMap<ReplicaId, PinnedSnapshotInfo>), BackupError> {
         let (mut targets, started) = (paused, host.now());
-        let mut pause = if renewed_until.is_some() { PAUSE_MAX } else { self.write_pause_limit };
-        for _ in 0..PIN_ATTEMPTS_MAX {
+        let mut pause =
+            if renewed_until.is_some() { WRITE_PAUSE_MAX } else { self.write_pause_limit };
+        for _ in 0..SNAPSHOT_PIN_ATTEMPTS_MAX {
             let mut pins = self.pin_snapshots(host, targets, pause)?;
             pins.retain(|replica, _| sources.binary_search(replica).is_ok());
             let time = host.now();
             let mut is_confirmed = true;
-            let reads = request_all(host, sources, |_| Request::Read);
+            let reads = request_replicas(host, sources, |_| Request::Read);
             for (read, source) in reads.into_iter().zip(sources) {
                 is_confirmed &= read?.index == pins[source].index;
             }
@@ -196,14 +198,15 @@ impl CutFinder {
                 if host.now().0 >= until.0 {
                     break;
                 }
-                // Request the write pause again, because a leader waits for its log to be applied only during the
-                // backup's own pause.
+                // Retry with the write pause requested again: only during this backup's own pause does a leader wait
+                // until it has applied its whole log.
                 continue;
             }
             if pins.values().any(|pin| !pin.is_paused) {
-                let is_overdue = host.now().0.saturating_sub(started.0) >= PAUSE_MAX.0;
-                self.renews_write_pause = is_overdue && self.write_pause_limit > WRITE_PAUSE_MIN;
-                self.write_pause_limit = Micros(2 * self.write_pause_limit.0).min(PAUSE_MAX);
+                let is_overdue = host.now().0.saturating_sub(started.0) >= WRITE_PAUSE_MAX.0;
+                self.must_renew_write_pause =
+                    is_overdue && self.write_pause_limit > WRITE_PAUSE_MIN;
+                self.write_pause_limit = Micros(2 * self.write_pause_limit.0).min(WRITE_PAUSE_MAX);
                 break;
             }
             (targets, pause) = (sources, Micros(0));
@@ -216,12 +219,13 @@ impl CutFinder {
     fn pin_snapshots(
         &self,
         host: &mut dyn BackupIo,
-        replicas: &[Replica],
+        replicas: &[ReplicaId],
         proposal_pause: Micros,
-    ) -> Result<VecMap<Replica, PinnedSnapshotInfo>, BackupError> {
+    ) -> Result<VecMap<ReplicaId, PinnedSnapshotInfo>, BackupError> {
         let pin = |_| Request::Backup(self.backup_id, BackupStep::PinSnapshot { proposal_pause });
         let mut pins = VecMap::new();
-        for (response, &replica) in request_all(host, replicas, pin).into_iter().zip(replicas) {
+        for (response, &replica) in request_replicas(host, replicas, pin).into_iter().zip(replicas)
+        {
             let image = PinnedSnapshotInfo::parse(&response?.value)
                 .map_err(|error| replica.transient_error(error))?;
             pins.insert(replica, image);
@@ -237,9 +241,9 @@ impl CutFinder {
 /// overlooked. `has_all_groups`: there is a snapshot of each group in a map, and none of them has seen a newer map,
 /// under which it could have given a slot to some other group.
 pub(crate) fn locate_slots(
-    pins: &VecMap<Replica, PinnedSnapshotInfo>,
+    pins: &VecMap<ReplicaId, PinnedSnapshotInfo>,
     has_all_groups: bool,
-) -> Result<Vec<(Replica, i64)>, BackupError> {
+) -> Result<Vec<(ReplicaId, i64)>, BackupError> {
     let mut holders = vec![None; SLOT_COUNT.into()];
     let mut frozen_copies = vec![0_u32; SLOT_COUNT.into()];
     for (&replica, pin) in pins.iter().filter(|_| has_all_groups) {

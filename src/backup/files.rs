@@ -2,7 +2,7 @@
 
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{ClusterId, SLOT_COUNT, Slot, WallTime};
-use sunstar_kv::{PieceError, PieceSummary};
+use sunstar_kv::{SlotChunkError, SlotChunkSummary};
 use sunstar_wire::WireError;
 use sunstar_wire::backup::{FieldReader, SlotOffsets, push_blob};
 
@@ -24,7 +24,7 @@ pub(crate) const FILE_TARGET_BYTES: usize = 4 << 20;
 pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// A placeholder content hash for a partly copied slot, which matches no replica's hash.
-const PARTIAL_SLOT_HASH: u64 = u64::MAX;
+const PARTLY_COPIED_SLOT_HASH: u64 = u64::MAX;
 
 /// Returns the name of the backup file with this number.
 pub fn file_name(number: u64) -> String {
@@ -56,7 +56,7 @@ pub struct RestorePoint {
     /// The wrapping sum of all slots' content hashes.
     pub content_hash: u64,
     /// Each slot's offset for converting its expiry times from log time to wall-clock time.
-    pub expiry_offsets: SlotOffsets,
+    pub wall_clock_offsets: SlotOffsets,
 }
 
 /// The decoded contents of one backup file.
@@ -68,7 +68,7 @@ pub struct BackupFile<'a> {
     pub settings: Option<&'a [u8]>,
     /// The restore point at the end of this file, if any.
     pub restore_point: Option<RestorePoint>,
-    /// Whether the data as of this file comes from a cluster with an unfinished restore.
+    /// Whether the cluster was in the middle of a restore when this backup file's data was copied from it.
     pub is_restoring: bool,
     /// The file's checksum, which [`BackupFile::reread_chunks`] verifies.
     pub checksum: u32,
@@ -88,7 +88,7 @@ impl BackupFile<'_> {
             (FieldReader(body.get(HEADER_BYTES..).ok_or(FileError::BadMagic)?), Vec::new());
         while !fields.0.is_empty() {
             if let (KIND_CHUNK, piece) = (fields.u8()?, fields.blob()?) {
-                pieces.push((PieceSummary::parse(piece)?.slot, piece));
+                pieces.push((SlotChunkSummary::parse(piece)?.slot, piece));
             }
         }
         Ok(pieces)
@@ -115,7 +115,7 @@ pub enum FileError {
     BadRecord,
     /// A chunk of a slot cannot be decoded.
     #[error("a piece of a slot is malformed: {0}")]
-    BadChunk(#[from] PieceError),
+    BadChunk(#[from] SlotChunkError),
     /// A slot's chunks are out of sequence or do not match their hashes.
     #[error("the pieces of slot {0} do not match their hashes")]
     InconsistentSlot(Slot),
@@ -133,12 +133,13 @@ impl From<WireError> for FileError {
 /// Verifies a backup's files in order, tracking each slot's content hash.
 #[derive(Clone, Debug)]
 pub struct Verifier {
-    identity: BackupIds,
+    backup_ids: BackupIds,
     file_count: u64,
     /// The checksum of the last file.
     checksum: u32,
-    /// A summary of each slot's last chunk. Its `written_entries_hash` is the total over all chunks of that copy of the slot.
-    slot_summaries: Vec<Option<PieceSummary>>,
+    /// A summary of the latest data chunk of each slot. Only its `written_entries_hash` is cumulative: it covers all
+    /// chunks since the backup last began to copy the slot.
+    slot_summaries: Vec<Option<SlotChunkSummary>>,
     /// The number and time of the last restore point.
     last_restore_point: (u64, WallTime),
     restore_marker: RestoreMarkerTracker,
@@ -146,15 +147,15 @@ pub struct Verifier {
 
 impl Default for Verifier {
     fn default() -> Self {
-        Self::with_identity(BackupIds::default())
+        Self::from_backup_ids(BackupIds::default())
     }
 }
 
 impl Verifier {
-    pub(crate) fn with_identity(identity: BackupIds) -> Self {
+    pub(crate) fn from_backup_ids(backup_ids: BackupIds) -> Self {
         let slot_summaries = vec![None; SLOT_COUNT.into()];
         Self {
-            identity,
+            backup_ids,
             file_count: 0,
             checksum: 0,
             slot_summaries,
@@ -164,8 +165,8 @@ impl Verifier {
     }
 
     /// Returns the backup and cluster IDs from the first file.
-    pub const fn identity(&self) -> BackupIds {
-        self.identity
+    pub const fn backup_ids(&self) -> BackupIds {
+        self.backup_ids
     }
 
     /// Verifies and decodes the next backup file.
@@ -189,13 +190,13 @@ impl Verifier {
     }
 
     pub(crate) const fn is_restoring(&self) -> bool {
-        self.restore_marker.is_set()
+        self.restore_marker.is_restoring()
     }
 
     /// Returns the content hash of `slot` after the chunks seen so far.
     pub(crate) fn content_hash(&self, slot: Slot) -> u64 {
         self.slot_summaries[slot.position()]
-            .map_or(0, |it| if it.ends_round { it.new_hash } else { PARTIAL_SLOT_HASH })
+            .map_or(0, |it| if it.is_last { it.hash_after } else { PARTLY_COPIED_SLOT_HASH })
     }
 
     fn total_hash(&self) -> u64 {
@@ -216,17 +217,18 @@ impl Verifier {
         }
         let identity = BackupIds { backup_id: fields.u64()?, cluster: ClusterId(fields.u64()?) };
         let follows = (fields.u64()?, fields.u32()?) == (self.file_count, self.checksum);
-        if !follows || self.file_count > 0 && identity != self.identity {
+        if !follows || self.file_count > 0 && identity != self.backup_ids {
             return Err(FileError::OutOfSequence);
         }
-        (self.identity, self.file_count, self.checksum) = (identity, self.file_count + 1, checksum);
+        (self.backup_ids, self.file_count, self.checksum) =
+            (identity, self.file_count + 1, checksum);
         Ok(fields)
     }
 
     fn header(&self) -> Vec<u8> {
         let mut out = MAGIC.to_vec();
         out.extend(FORMAT_VERSION.to_le_bytes());
-        for word in [self.identity.backup_id, self.identity.cluster.0, self.file_count] {
+        for word in [self.backup_ids.backup_id, self.backup_ids.cluster.0, self.file_count] {
             out.extend(word.to_le_bytes());
         }
         out.extend(self.checksum.to_le_bytes());
@@ -235,22 +237,23 @@ impl Verifier {
     }
 
     /// Verifies and records a slot's next chunk. Changes nothing on failure.
-    fn add_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, FileError> {
-        let mut piece = PieceSummary::parse(bytes)?;
-        let PieceSummary { slot, sequence, old_hash, new_hash, .. } = piece;
+    fn add_chunk(&mut self, bytes: &[u8]) -> Result<SlotChunkSummary, FileError> {
+        let mut piece = SlotChunkSummary::parse(bytes)?;
+        let SlotChunkSummary { slot, sequence, hash_before, hash_after, .. } = piece;
         let follows = match self.slot_summaries[slot.position()] {
-            _ if sequence == 0 => old_hash == 0 || old_hash == self.content_hash(slot),
+            _ if sequence == 0 => hash_before == 0 || hash_before == self.content_hash(slot),
             Some(last) => {
                 piece.written_entries_hash =
                     piece.written_entries_hash.wrapping_add(last.written_entries_hash);
-                !last.ends_round
-                    && (last.sequence + 1, last.old_hash, last.new_hash)
-                        == (sequence, old_hash, new_hash)
+                !last.is_last
+                    && (last.sequence + 1, last.hash_before, last.hash_after)
+                        == (sequence, hash_before, hash_after)
             }
             None => false,
         };
-        // Check the final hash only for a full copy. After an incremental one, that would require rebuilding the slot.
-        if !follows || piece.ends_round && old_hash == 0 && piece.written_entries_hash != new_hash {
+        // Check the slot's hash only after a full copy. A copy of just the changes lacks the keys needed to compute it.
+        let ends_full_copy = piece.is_last && hash_before == 0;
+        if !follows || ends_full_copy && piece.written_entries_hash != hash_after {
             return Err(FileError::InconsistentSlot(slot));
         }
         self.restore_marker.apply_chunk(slot, bytes)?;
@@ -261,7 +264,7 @@ impl Verifier {
     /// Verifies and records a restore point. Changes nothing on failure.
     fn add_restore_point(&mut self, cut: &RestorePoint) -> Result<(), FileError> {
         let (number, time) = self.last_restore_point;
-        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.ends_round);
+        let is_whole = self.slot_summaries.iter().flatten().all(|piece| piece.is_last);
         if !is_whole
             || cut.number != number + 1
             || cut.time <= time
@@ -277,14 +280,15 @@ impl Verifier {
 impl RestorePoint {
     fn encode(&self) -> Vec<u8> {
         let mut out = [self.number, self.time.0, self.content_hash].map(u64::to_le_bytes).concat();
-        self.expiry_offsets.encode(&mut out);
+        self.wall_clock_offsets.encode(&mut out);
         out
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, WireError> {
         let mut fields = FieldReader(bytes);
         let (number, time, content_hash) = (fields.u64()?, WallTime(fields.u64()?), fields.u64()?);
-        Ok(Self { number, time, content_hash, expiry_offsets: SlotOffsets::parse(&mut fields)? })
+        let wall_clock_offsets = SlotOffsets::parse(&mut fields)?;
+        Ok(Self { number, time, content_hash, wall_clock_offsets })
     }
 }
 
@@ -308,7 +312,7 @@ impl BackupWriter {
         self.buffer.len()
     }
 
-    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<PieceSummary, FileError> {
+    pub(crate) fn push_chunk(&mut self, bytes: &[u8]) -> Result<SlotChunkSummary, FileError> {
         let piece = self.verifier.add_chunk(bytes)?;
         self.buffer.push(KIND_CHUNK);
         push_blob(&mut self.buffer, bytes);
@@ -324,13 +328,13 @@ impl BackupWriter {
     pub(crate) fn push_restore_point(
         &mut self,
         time: WallTime,
-        expiry_offsets: SlotOffsets,
+        wall_clock_offsets: SlotOffsets,
     ) -> Result<RestorePoint, FileError> {
         let (number, last) = self.verifier.last_restore_point;
         // Force increasing times, because the clock may have been set back.
         let time = time.max(WallTime(last.0.saturating_add(1)));
         let content_hash = self.verifier.total_hash();
-        let cut = RestorePoint { number: number + 1, time, content_hash, expiry_offsets };
+        let cut = RestorePoint { number: number + 1, time, content_hash, wall_clock_offsets };
         self.verifier.add_restore_point(&cut)?;
         self.buffer.push(KIND_RESTORE_POINT);
         push_blob(&mut self.buffer, &cut.encode());

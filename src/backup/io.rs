@@ -24,7 +24,7 @@ pub trait BackupIo {
     fn map(&mut self) -> Result<ClusterView, BackupError>;
 
     /// Sends all requests, then waits for each one's response or error.
-    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>>;
+    fn exchange(&mut self, questions: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>>;
 
     /// Returns the most bytes to request from all nodes together in one `exchange`.
     fn exchange_bytes_max(&self) -> usize {
@@ -32,9 +32,9 @@ pub trait BackupIo {
     }
 
     /// Resends `requests` several times a second, even during other requests, until `limit` has passed or this is
-    /// called again. Responses are ignored. With the no-op default, slow commands keep the backup from capturing a
-    /// consistent cluster state.
-    fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
+    /// called again. Responses are ignored. The backup uses this to keep writes paused. The default does nothing, so a
+    /// slow command can outlast the pause and prevent a consistent backup.
+    fn repeat(&mut self, requests: &[(ReplicaId, Request)], limit: Micros) {
         let _ = (requests, limit);
     }
 
@@ -88,14 +88,14 @@ pub struct Progress {
 
 /// Identifies one replica: a Raft group on a particular node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Replica {
+pub struct ReplicaId {
     /// The replica's Raft group.
     pub group: GroupId,
     /// The node that hosts the replica.
     pub node: NodeId,
 }
 
-impl Replica {
+impl ReplicaId {
     pub(crate) fn transient_error(self, cause: impl Display) -> BackupError {
         BackupError::Transient(format!("{} on {}: {cause}", self.group, self.node))
     }
@@ -134,8 +134,8 @@ pub struct Response {
     pub index: Index,
     /// The encoded result of a `BackupStep`.
     pub value: Vec<u8>,
-    /// Whether pinned snapshots use so much of the node's memory that the copy must not be throttled.
-    pub forbids_throttling: bool,
+    /// Whether the backup must copy at full speed, because the snapshots kept for it use too much of the node's memory.
+    pub needs_full_speed_copy: bool,
 }
 
 impl Response {
@@ -148,7 +148,7 @@ impl Response {
             (Outcome::Ok, Some((answer, value))) => Ok(Self {
                 index: answer.index,
                 value: value.to_vec(),
-                forbids_throttling: answer.number == 1,
+                needs_full_speed_copy: answer.number == 1,
             }),
             _ if !reply.detail.is_empty() => Err(reply.detail.to_owned()),
             (Outcome::NotLeader, _) => Err("the group has no leader".to_owned()),
@@ -159,16 +159,16 @@ impl Response {
 }
 
 /// Sends each replica its request, and returns the responses in the same order.
-pub(crate) fn request_all(
+pub(crate) fn request_replicas(
     host: &mut dyn BackupIo,
-    replicas: &[Replica],
-    make_request: impl Fn(Replica) -> Request,
+    replicas: &[ReplicaId],
+    make_request: impl Fn(ReplicaId) -> Request,
 ) -> Vec<Result<Response, BackupError>> {
     let requests: Vec<_> =
         replicas.iter().map(|&replica| (replica, make_request(replica))).collect();
     let responses = host.exchange(&requests);
     assert_eq!(responses.len(), replicas.len(), "one response for each question");
-    let check = |(response, replica): (Result<_, String>, &Replica)| match response {
+    let check = |(response, replica): (Result<_, String>, &ReplicaId)| match response {
         Err(cause) if cause == PERMISSION_ERROR => Err(BackupError::Fatal(cause)),
         response => response.map_err(|cause| replica.transient_error(cause)),
     };

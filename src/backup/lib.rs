@@ -30,5 +30,5 @@ pub use files::{
     BackupFile, BackupIds, FILE_BYTES_MAX, FileError, RestorePoint, Verifier, file_name,
     parse_file_number,
 };
-pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, Replica, Request, Response};
+pub use io::{BackupError, BackupIo, FETCH_BYTES_MAX, Progress, ReplicaId, Request, Response};
 pub use restore_marker::RESTORE_MARKER;

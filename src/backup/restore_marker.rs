@@ -1,8 +1,8 @@
 //! The marker key that exists while a restore is unfinished. A backup taken meanwhile has incomplete data.
 
 use sunstar_base::Slot;
-use sunstar_kv::PieceError;
-use sunstar_store::transfer::{EntryChange, Piece};
+use sunstar_kv::SlotChunkError;
+use sunstar_store::transfer::{EntryChange, SlotChunk};
 
 /// The key that marks an unfinished restore. Its value starts with the ID of the backup being restored.
 pub const RESTORE_MARKER: &[u8] = b"sunstar:restoring";
@@ -15,20 +15,20 @@ pub(crate) struct RestoreMarkerTracker {
 }
 
 impl RestoreMarkerTracker {
-    pub(crate) const fn is_set(&self) -> bool {
+    pub(crate) const fn is_restoring(&self) -> bool {
         !self.marked_databases.is_empty()
     }
 
     /// Scans the next chunk of `slot` for changes to the key that marks an unfinished restore.
-    pub(crate) fn apply_chunk(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), PieceError> {
+    pub(crate) fn apply_chunk(&mut self, slot: Slot, bytes: &[u8]) -> Result<(), SlotChunkError> {
         if slot != Slot::of_key(RESTORE_MARKER) {
             return Ok(());
         }
-        let piece = Piece::parse(bytes)?;
-        if (piece.header.sequence, piece.header.old_hash) == (0, 0) {
+        let piece = SlotChunk::parse(bytes)?;
+        if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
             self.marked_databases.clear();
         }
-        for change in piece.changes() {
+        for change in piece.entry_changes() {
             let (EntryChange::Put { name, .. } | EntryChange::Remove { name }) = change;
             if name.key == RESTORE_MARKER && !name.is_internal {
                 self.marked_databases.retain(|&it| it != name.database);

@@ -9,28 +9,28 @@ use std::collections::VecDeque;
 use sunstar_base::NodeId;
 use sunstar_base::collections::VecMap;
 
-use crate::io::{FETCH_BYTES_MAX, Replica};
+use crate::io::{FETCH_BYTES_MAX, ReplicaId};
 
 /// The most groups of one node that are fetched from at once.
 const GROUPS_PER_NODE_MAX: usize = 4;
 
 /// The source replicas with slots left to copy, in one queue per node.
 #[derive(Default)]
-pub(crate) struct SourceQueue(VecMap<NodeId, VecDeque<Replica>>);
+pub(crate) struct SourceQueue(VecMap<NodeId, VecDeque<ReplicaId>>);
 
 impl SourceQueue {
     /// Queues a replica to copy from, behind the other replicas on the same node.
-    pub(crate) fn push_back(&mut self, source: Replica) {
+    pub(crate) fn push_back(&mut self, source: ReplicaId) {
         self.0.entry(source.node).or_default().push_back(source);
     }
 
     /// Puts a replica at the front of its node's queue, so that the next round fetches from it again.
-    pub(crate) fn push_front(&mut self, source: Replica) {
+    pub(crate) fn push_front(&mut self, source: ReplicaId) {
         self.0.entry(source.node).or_default().push_front(source);
     }
 
-    /// Dequeues the replicas to fetch from next, each with its share of `bytes_max`. Returns `None` if none is left.
-    pub(crate) fn take_next(&mut self, bytes_max: usize) -> Option<VecMap<Replica, u32>> {
+    /// Dequeues the replicas that the backup reads next, and divides `bytes_max` among them. `None` if none is left.
+    pub(crate) fn take_next(&mut self, bytes_max: usize) -> Option<VecMap<ReplicaId, u32>> {
         self.0.retain(|_, queue| !queue.is_empty());
         let node_bytes = bytes_max.checked_div(self.0.len())?.min(FETCH_BYTES_MAX);
         let shares = self.0.values_mut().flat_map(|queue| {
@@ -54,7 +54,7 @@ mod tests {
             let mut rotation = SourceQueue::default();
             for group in 0..960 {
                 let node = NodeId((group / 32).into());
-                rotation.push_back(Replica { group: GroupId(group), node });
+                rotation.push_back(ReplicaId { group: GroupId(group), node });
             }
             for _ in 0..32 / GROUPS_PER_NODE_MAX {
                 let mut requested = [0; 30];

@@ -4,14 +4,14 @@ use sunstar_base::{
     ClusterId, ClusterVersion, GroupId, Index, NodeId, Sequence, Slot, SlotSet, Term, WallTime,
     hex_dump,
 };
-use sunstar_kv::{Command, Machine, Operation, Position, SlotContent, SlotPieces};
+use sunstar_kv::{Command, Machine, Operation, Position, SlotChunkProducer, SlotContent};
 use sunstar_wire::backup::{PinnedSnapshotInfo, SlotOffsets};
 
 use crate::cut::locate_slots;
 use crate::files::BackupWriter;
-use crate::{BackupFile, BackupIds, FileError, Replica, Verifier};
+use crate::{BackupFile, BackupIds, FileError, ReplicaId, Verifier};
 
-fn test_slot() -> Slot {
+fn slot_of_test_key() -> Slot {
     Slot::of_key(b"a")
 }
 
@@ -24,9 +24,10 @@ fn execute_encoded(machine: &mut Machine, time_ms: u64, call: &[u8]) -> String {
     let (index, sequence) = (machine.applied().0.next(), Sequence(1));
     machine.begin_entry(index, Term(1), WallTime(time_ms * 1_000));
     let session = machine.open_session(0).unwrap();
-    let command = Command { sequence, operation: Operation::Call { slot: test_slot(), call } };
+    let command =
+        Command { sequence, operation: Operation::Call { slot: slot_of_test_key(), call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let answer = batch.apply(Position { index, position: 0 }, Some(command));
+    let answer = batch.apply(Position { index, within_entry: 0 }, Some(command));
     String::from_utf8_lossy(&answer.reply.unwrap()).trim_end().to_owned()
 }
 
@@ -38,8 +39,8 @@ fn load_chunk(machine: &mut Machine, time_ms: u64, piece: &[u8]) -> String {
     execute_encoded(machine, time_ms, &call_of([&b"LOADSLOT"[..], b"0", piece]))
 }
 
-fn split_into_chunks(mut round: SlotPieces, bytes: usize) -> Vec<Vec<u8>> {
-    std::iter::from_fn(|| round.next_piece(bytes)).collect()
+fn split_into_chunks(mut round: SlotChunkProducer, bytes: usize) -> Vec<Vec<u8>> {
+    std::iter::from_fn(|| round.next_chunk(bytes)).collect()
 }
 
 /// Returns the chunks of a full copy of a slot, and those of a later incremental copy.
@@ -49,14 +50,14 @@ fn full_and_incremental_chunks(piece_bytes: usize) -> [Vec<Vec<u8>>; 2] {
     let first = machine.backup_view();
     run_command(&mut machine, 2, "DEL a");
     run_command(&mut machine, 3, "SET {a}c 3 PX 500");
-    let full = first.slot_chunks(test_slot(), None);
-    let incremental = machine.backup_view().slot_chunks(test_slot(), Some(&first));
+    let full = first.slot_chunks(slot_of_test_key(), None);
+    let incremental = machine.backup_view().slot_chunks(slot_of_test_key(), Some(&first));
     [full, incremental].map(|round| split_into_chunks(round, piece_bytes))
 }
 
 fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
     let identity = BackupIds { backup_id, cluster: ClusterId(0xc1) };
-    let mut writer = BackupWriter::new(Verifier::with_identity(identity));
+    let mut writer = BackupWriter::new(Verifier::from_backup_ids(identity));
     full_and_incremental_chunks(1_000).map(|round| {
         writer.push_chunk(&round[0]).unwrap();
         let offsets = Slot::all().map(|slot| (slot, -2)).collect();
@@ -69,12 +70,12 @@ fn backup_files(backup_id: u64) -> [Vec<u8>; 2] {
 fn the_format_is_the_documented_one() {
     let parts = backup_files(0xb1);
     expect_test::expect_file!["../../schema/backup.hex"].assert_eq(&hex_dump::of(&parts[0]));
-    let (mut chain, mut content) = (Verifier::default(), SlotContent::new(test_slot()));
+    let (mut chain, mut content) = (Verifier::default(), SlotContent::new(slot_of_test_key()));
     for (bytes, time) in parts.iter().zip([7, 8]) {
         let part = chain.read(bytes).unwrap();
         content.apply(part.chunks[0].1).unwrap();
         let cut = part.restore_point.unwrap();
-        let offset = cut.expiry_offsets.get(test_slot());
+        let offset = cut.wall_clock_offsets.get(slot_of_test_key());
         assert_eq!((cut.time.0, cut.content_hash, offset), (time, content.content_hash(), -2));
     }
     assert!(content.strings(0).eq([(&b"{a}b"[..], b"2".into(), 0), (b"{a}c", b"3".into(), 503)]));
@@ -100,17 +101,15 @@ fn rereading_a_changed_backup_file_fails() {
     let [first, _] = backup_files(1);
     let BackupFile { chunks, checksum, .. } = Verifier::default().read(&first).unwrap();
     assert_eq!(BackupFile::reread_chunks(&first, checksum), Ok(chunks));
-    assert_eq!(
-        BackupFile::reread_chunks(&backup_files(2)[0], checksum),
-        Err(FileError::BadChecksum)
-    );
+    let other_file = &backup_files(2)[0];
+    assert_eq!(BackupFile::reread_chunks(other_file, checksum), Err(FileError::BadChecksum));
 }
 
 #[test]
 fn inconsistent_chunks_are_not_written() {
     let mut writer = BackupWriter::new(Verifier::default());
     let ([whole, changes], unfit) =
-        (full_and_incremental_chunks(1), Err(FileError::InconsistentSlot(test_slot())));
+        (full_and_incremental_chunks(1), Err(FileError::InconsistentSlot(slot_of_test_key())));
     assert_eq!(writer.push_chunk(&changes[0]), unfit, "changes to content that is not there");
     let mut altered = full_and_incremental_chunks(1_000)[0].remove(0);
     *altered.last_mut().unwrap() ^= 1;
@@ -127,16 +126,17 @@ fn inconsistent_chunks_are_not_written() {
 
 #[test]
 fn a_frozen_slot_is_used_only_if_no_newer_copy_can_exist() {
-    let one: SlotOffsets = [(test_slot(), 0)].into_iter().collect();
+    let one: SlotOffsets = [(slot_of_test_key(), 0)].into_iter().collect();
     let served_slots =
-        Slot::all().filter(|&other| other != test_slot()).map(|other| (other, 0)).collect();
+        Slot::all().filter(|&other| other != slot_of_test_key()).map(|other| (other, 0)).collect();
     let rest = PinnedSnapshotInfo { served_slots, ..PinnedSnapshotInfo::default() };
     let owner = PinnedSnapshotInfo { served_slots: one.clone(), ..PinnedSnapshotInfo::default() };
     let froze = PinnedSnapshotInfo { frozen_slots: one, ..PinnedSnapshotInfo::default() };
     let holder = |pins: &[&PinnedSnapshotInfo], has_all_groups| {
-        let replicas = (1..).map(|group| Replica { group: GroupId(group), node: NodeId(1) });
+        let replicas = (1..).map(|group| ReplicaId { group: GroupId(group), node: NodeId(1) });
         let pins: VecMap<_, _> = replicas.zip(pins.iter().copied().cloned()).collect();
-        locate_slots(&pins, has_all_groups).ok().map(|all| all[test_slot().position()].0.group.0)
+        let sources = locate_slots(&pins, has_all_groups).ok();
+        sources.map(|all| all[slot_of_test_key().position()].0.group.0)
     };
     assert_eq!(holder(&[&rest, &owner, &froze], true), Some(2));
     assert_eq!(holder(&[&rest, &froze, &owner], false), Some(3));
@@ -152,9 +152,9 @@ fn a_restored_slot_keeps_expiry_times_and_once_results() {
     run_command(&mut source, 1_000, "WATCH {a}absent");
     let once = "ONCE a 1000-1-1 1 INCR a";
     assert_eq!(run_command(&mut source, 1_000, once), ":1");
-    let raw =
-        split_into_chunks(source.backup_view().slot_chunks(test_slot(), None), 1_000).remove(0);
-    let mut content = SlotContent::new(test_slot());
+    let raw = split_into_chunks(source.backup_view().slot_chunks(slot_of_test_key(), None), 1_000)
+        .remove(0);
+    let mut content = SlotContent::new(slot_of_test_key());
     content.apply(&raw).unwrap();
     let pieces = split_into_chunks(content.export_for_restore(5, None).all_chunks(Index::ZERO), 1);
 

@@ -93,7 +93,7 @@ impl AlignedBuf {
         self.resize(length - count);
     }
 
-    /// Empties the buffer; its storage stays.
+    /// Empties the buffer, but keeps its allocation.
     pub fn clear(&mut self) {
         self.resize(0);
     }
@@ -144,14 +144,14 @@ enum Storage {
     /// The data and its reference count in a single allocation.
     Copied(Rc<[u64]>),
     /// A buffer that was moved in without copying. `None` means empty; a separate variant would enlarge the enum.
-    Moved(Option<Rc<AlignedBuf>>),
+    OwnedBuffer(Option<Rc<AlignedBuf>>),
 }
 
 const _: () = assert!(size_of::<Bytes>() == 3 * size_of::<usize>());
 
 impl Default for Storage {
     fn default() -> Self {
-        Self::Moved(None)
+        Self::OwnedBuffer(None)
     }
 }
 
@@ -159,7 +159,7 @@ impl Bytes {
     /// Creates an empty value without allocating.
     #[must_use]
     pub const fn new() -> Self {
-        Self { storage: Storage::Moved(None), length: 0 }
+        Self { storage: Storage::OwnedBuffer(None), length: 0 }
     }
 
     /// A copy of `bytes`.
@@ -208,7 +208,7 @@ impl From<AlignedBuf> for Bytes {
         if length < ZERO_COPY_BYTES_MIN || buffer.capacity() - length > ZERO_COPY_BYTES_MIN / 16 {
             return Self::from(&buffer);
         }
-        Self { storage: Storage::Moved(Some(Rc::new(buffer))), length }
+        Self { storage: Storage::OwnedBuffer(Some(Rc::new(buffer))), length }
     }
 }
 
@@ -219,8 +219,8 @@ impl Deref for Bytes {
     fn deref(&self) -> &[u8] {
         let words: &[u64] = match &self.storage {
             Storage::Copied(words) => words,
-            Storage::Moved(Some(buffer)) => &buffer.words,
-            Storage::Moved(None) => &[],
+            Storage::OwnedBuffer(Some(buffer)) => &buffer.words,
+            Storage::OwnedBuffer(None) => &[],
         };
         &bytemuck::cast_slice(words)[..self.length]
     }

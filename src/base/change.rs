@@ -19,7 +19,7 @@ pub enum Change {
     Group {
         /// The affected group.
         group: GroupId,
-        /// Whether the group's changes are reported from now on.
+        /// True if caching clients get invalidations for the group's keys from now on, false if those stop.
         is_told: bool,
     },
 }

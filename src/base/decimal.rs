@@ -55,7 +55,7 @@ pub fn read(text: &[u8]) -> Option<i64> {
     };
     match digits {
         [b'1'..=b'9', ..] if digits.len() <= SAFE_I64_DIGITS => {}
-        [b'1'..=b'9', ..] => return parse_checked(text),
+        [b'1'..=b'9', ..] => return parse_with_overflow_check(text),
         _ => return (text == b"0").then_some(0),
     }
     let number = digits.iter().try_fold(0_i64, |number, digit| {
@@ -66,7 +66,7 @@ pub fn read(text: &[u8]) -> Option<i64> {
 }
 
 #[cold]
-fn parse_checked(text: &[u8]) -> Option<i64> {
+fn parse_with_overflow_check(text: &[u8]) -> Option<i64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 

@@ -10,10 +10,10 @@
 /// The maximum work, in matching steps, that [`matches_metered`] passes to its cost callback at once.
 const STEPS_PER_CALLBACK: usize = 4_096;
 
-/// The step budget per text position for the naive search, on top of `NAIVE_STEPS_BASE`. The naive search needs no
+/// The step budget per text position for the naive search, on top of `NAIVE_SEARCH_BASE_STEPS`. The naive search needs no
 /// setup and is fastest for ordinary patterns.
-const NAIVE_STEPS_PER_BYTE: usize = 3;
-const NAIVE_STEPS_BASE: usize = 256;
+const NAIVE_SEARCH_STEPS_PER_BYTE: usize = 3;
+const NAIVE_SEARCH_BASE_STEPS: usize = 256;
 
 /// The work, in matching steps, counted for adding a character class to the 256-entry lookup table.
 const CLASS_TABLE_COST: usize = 256;
@@ -38,9 +38,9 @@ pub fn matches_metered(
     text: &[u8],
     charge: &mut impl FnMut(u64) -> bool,
 ) -> Option<bool> {
-    let mut matcher = Matcher { report_steps: charge, unreported_steps: 1 };
+    let mut matcher = Matcher { step_count_callback: charge, unreported_steps: 1 };
     let fits = matcher.run(pattern, text).ok()?;
-    (matcher.report_steps)(matcher.unreported_steps as u64).then_some(fits)
+    (matcher.step_count_callback)(matcher.unreported_steps as u64).then_some(fits)
 }
 
 /// A limit on one request's pattern matching outside the state machine, where matching blocks the core.
@@ -99,16 +99,16 @@ struct PatternSegment<'a> {
 struct MatchAborted;
 
 /// The result of part of a glob match; `Err` if the callback that counts the work aborted the match.
-type Metered<T> = Result<T, MatchAborted>;
+type MatchResult<T> = Result<T, MatchAborted>;
 
 struct Matcher<'a, F> {
-    report_steps: &'a mut F,
-    /// The matching work not yet passed to `report_steps`; below [`STEPS_PER_CALLBACK`] outside `charge_steps`.
+    step_count_callback: &'a mut F,
+    /// The matching work not yet passed to `step_count_callback`; below [`STEPS_PER_CALLBACK`] outside `charge_steps`.
     unreported_steps: usize,
 }
 
 impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
-    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> Metered<bool> {
+    fn run(&mut self, mut pattern: &[u8], mut text: &[u8]) -> MatchResult<bool> {
         while let Some(token) = self.next_token(&mut pattern)? {
             match text.split_off_first() {
                 Some(&byte) if token.matches(byte) => {}
@@ -139,7 +139,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         &mut self,
         pattern: &mut &'p [u8],
         width_max: usize,
-    ) -> Metered<Option<PatternSegment<'p>>> {
+    ) -> MatchResult<Option<PatternSegment<'p>>> {
         let mut segment = PatternSegment { pattern, match_len: 0, is_literal: true };
         while let Some(token) = self.next_token(pattern)? {
             if segment.match_len == width_max {
@@ -154,7 +154,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Consumes the pattern's next token. Returns `None` at a star or at the end.
     #[inline]
-    fn next_token(&mut self, pattern: &mut &[u8]) -> Metered<Option<Token>> {
+    fn next_token(&mut self, pattern: &mut &[u8]) -> MatchResult<Option<Token>> {
         let (token, rest) = match *pattern {
             [] | [b'*', ..] => return Ok(None),
             [b'?', rest @ ..] => (Token::Any, rest),
@@ -168,7 +168,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Parses a character class after its `[`, and also returns the rest of the pattern. An unterminated class extends
     /// to the end.
-    fn parse_class<'p>(&mut self, source: &'p [u8]) -> Metered<(Token, &'p [u8])> {
+    fn parse_class<'p>(&mut self, source: &'p [u8]) -> MatchResult<(Token, &'p [u8])> {
         let negated = source.strip_prefix(b"^");
         let (mut members, mut set) = (negated.unwrap_or(source), ByteSet::default());
         let rest = loop {
@@ -188,7 +188,11 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
 
     /// Returns whether `segment` matches a prefix of `text`, and how many pattern bytes were read. `text` must be long
     /// enough.
-    fn match_prefix(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> Metered<(bool, usize)> {
+    fn match_prefix(
+        &mut self,
+        segment: PatternSegment<'_>,
+        text: &[u8],
+    ) -> MatchResult<(bool, usize)> {
         let mut source = segment.pattern;
         for &byte in &text[..segment.match_len] {
             if self.next_token(&mut source)?.is_some_and(|token| !token.matches(byte)) {
@@ -199,11 +203,11 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Finds the leftmost match of a non-empty, star-free part of the pattern. `text` must be at least as long.
-    fn find(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> Metered<Option<usize>> {
+    fn find(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> MatchResult<Option<usize>> {
         let mut steps = 0;
         for offset in 0..=text.len() - segment.match_len {
             let rest = &text[offset..];
-            if steps > NAIVE_STEPS_BASE + NAIVE_STEPS_PER_BYTE * offset {
+            if steps > NAIVE_SEARCH_BASE_STEPS + NAIVE_SEARCH_STEPS_PER_BYTE * offset {
                 let found = if segment.is_literal {
                     self.find_literal(segment, rest)?
                 } else {
@@ -220,7 +224,11 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     /// Finds a literal segment. Source: Knuth, Morris and Pratt, "Fast pattern matching in strings".
-    fn find_literal(&mut self, segment: PatternSegment<'_>, text: &[u8]) -> Metered<Option<usize>> {
+    fn find_literal(
+        &mut self,
+        segment: PatternSegment<'_>,
+        text: &[u8],
+    ) -> MatchResult<Option<usize>> {
         let (mut source, mut wanted) = (segment.pattern, Vec::with_capacity(segment.match_len));
         // For each prefix of `wanted`, the length of its longest proper prefix that is also a suffix.
         let mut borders = Vec::with_capacity(segment.match_len);
@@ -249,7 +257,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         borders: &[usize],
         mut length: usize,
         byte: u8,
-    ) -> Metered<usize> {
+    ) -> MatchResult<usize> {
         loop {
             self.charge_steps(1)?;
             if wanted[length] == byte {
@@ -260,19 +268,20 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
         }
     }
 
-    /// Finds a star-free part of the pattern by ruling out start positions in a window, 64 tokens at a time. The window
-    /// doubles, so an early match is cheap.
+    /// Searches `text` for a part of the pattern that has no `*`. It takes a window of possible start positions and
+    /// rules them out against 64 pattern tokens at a time. Each window doubles, so an early match is cheap.
     fn find_bit_parallel(
         &mut self,
         segment: PatternSegment<'_>,
         text: &[u8],
-    ) -> Metered<Option<usize>> {
+    ) -> MatchResult<Option<usize>> {
         let (places, mut first) = (text.len() - segment.match_len + 1, 0);
         while first < places {
             let mut window = vec![true; (first + CLASS_TABLE_COST).min(places - first)];
             let (mut source, mut offset) = (segment.pattern, first);
             while !source.is_empty() && window.contains(&true) {
-                offset += self.filter_positions(&mut source, &text[offset..], &mut window)?;
+                offset +=
+                    self.clear_mismatched_positions(&mut source, &text[offset..], &mut window)?;
             }
             if let Some(position) = window.iter().position(|&fits| fits) {
                 return Ok(Some(first + position));
@@ -286,12 +295,12 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     /// token count.
     ///
     /// Source: the shift-and algorithm of Baeza-Yates and Gonnet, "A new approach to text searching".
-    fn filter_positions(
+    fn clear_mismatched_positions(
         &mut self,
         source: &mut &[u8],
         text: &[u8],
         window: &mut [bool],
-    ) -> Metered<usize> {
+    ) -> MatchResult<usize> {
         // Bit `n` of `masks[byte]` is set if token `n` matches that byte; in `any`, if it matches every byte.
         let (mut masks, mut any, mut width) = ([0_u64; 256], 0, 0);
         while width < 64
@@ -309,7 +318,7 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
             }
             width += 1;
         }
-        // Bit `n` is set if tokens 0 to `n` match up to this byte, starting at a remaining candidate position.
+        // Shift-and matching: bit `n` is set if tokens 0 to `n` match from a start that `window` allows up to this byte.
         let mut state = 0_u64;
         for (at, &byte) in text[..window.len() + width - 1].iter().enumerate() {
             self.charge_steps(1)?;
@@ -323,11 +332,11 @@ impl<F: FnMut(u64) -> bool> Matcher<'_, F> {
     }
 
     #[inline]
-    fn charge_steps(&mut self, steps: usize) -> Metered<()> {
+    fn charge_steps(&mut self, steps: usize) -> MatchResult<()> {
         self.unreported_steps += steps;
         if self.unreported_steps >= STEPS_PER_CALLBACK {
             self.unreported_steps -= STEPS_PER_CALLBACK;
-            if !(self.report_steps)(STEPS_PER_CALLBACK as u64) {
+            if !(self.step_count_callback)(STEPS_PER_CALLBACK as u64) {
                 return Err(MatchAborted);
             }
         }

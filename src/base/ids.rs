@@ -33,10 +33,10 @@ id!(
     CoreId(u16), "c"
 );
 id!(
-    /// One Raft group: `g1`, `g2`, … Group 0 is reserved for the meta group (the shard master).
+    /// The ID of a Raft group: `g1`, `g2`, … Group 0 is reserved for the meta group (the shard master).
     ///
-    /// A group may have several leaders. Then it consists of as many Raft groups, its *lanes* (`merge`). The first
-    /// one has the group's own id and stands for it everywhere; the others are `g5.1`, `g5.2`, …
+    /// A group with several leaders has one Raft log per leader, called a *lane* (`merge`). The first lane uses the
+    /// group's own ID, such as `g5`, and represents the group everywhere; the others are `g5.1`, `g5.2`, …
     GroupId(u32)
 );
 id!(
@@ -231,9 +231,9 @@ mod tests {
     fn group_ids_parse_with_and_without_prefix() {
         assert_eq!("g3".parse(), Ok(GroupId(3)));
         assert_eq!("7".parse(), Ok(GroupId(7)));
-        for bad in
-            ["", "g", "n3", "gg3", "-1", "4294967296", "g1048576", "g3.", "g3.4096", "g3.1.1"]
-        {
+        let invalid =
+            ["", "g", "n3", "gg3", "-1", "4294967296", "g1048576", "g3.", "g3.4096", "g3.1.1"];
+        for bad in invalid {
             let error = bad.parse::<GroupId>().expect_err("is none");
             let wanted =
                 format!("`{bad}` is no group: write g1 or 1, or g1.2 for one of its lanes");

@@ -100,14 +100,15 @@ rules! {
             orders_distant_sets,
             /// Whether the writes of a committed transaction are exempt from all limits.
             commits_without_limits,
-            /// Whether a command's temporary memory counts against the memory reserved for its log entry.
+            /// Whether a command's temporary memory counts against the memory that replicas reserved to apply its log
+            /// entry.
             counts_working_memory,
             /// Whether all bytes that a command copies or compares count toward its work limit.
             meters_all_bytes,
             /// Whether a key that moves between groups keeps its remaining TTL rather than its absolute expiry time.
             moves_lifetimes,
-            /// Whether a blocked stream read returns its start IDs, to be retried, if its streams migrate to different
-            /// groups.
+            /// Whether a blocked stream read can be retried when a migration splits its streams over several groups.
+            /// The group then returns the stream IDs from which the retry must read.
             hands_back_waits,
             /// Whether transactions lock keys rather than whole slots, and queue for the locks.
             locks_keys,
@@ -121,7 +122,7 @@ rules! {
             has_policy,
             /// Whether gateways can query each other about their connected clients.
             lists_all_clients,
-            /// Whether a script is sent with its client's ID, and groups report its commands for `MONITOR` and statistics.
+            /// Whether a script carries its client's ID, and the commands that it runs appear in `MONITOR` and statistics.
             observes_scripts,
             /// Whether a group stops a sequence of pipelined commands at the first one that it cannot run now.
             stops_chains,
@@ -135,20 +136,19 @@ rules! {
             names_groups_in_key_versions,
             /// Whether `SETBIT`, `BITFIELD`, `BITPOS`, `SET`, `GETEX`, `INCRBYFLOAT` and `OBJECT IDLETIME` answer as in Redis where version 1 did not.
             corrects_first_replies,
-            /// Whether each command removes a few expired keys, in addition to the removals per log entry.
+            /// Whether a few expired keys are deleted with every command, and not only once per log entry.
             removes_due_keys_per_command,
             /// Whether a group's log records the offset between the wall clock and the timestamps of its entries.
             has_dates,
-            /// Whether a multi-leader group's first leader after an outage logs the downtime before its other logs
-            /// continue.
+            /// Whether, after an outage, a multi-leader group's first Raft log records the downtime before its other
+            /// logs take writes. Otherwise a new key's TTL would be cut by the downtime.
             counts_outages,
             /// Whether a migrated slot keeps its own clock for key expiry, instead of advancing the destination group's
             /// clock.
             has_slot_times,
             /// Whether snapshots and state hashes include the cluster version and the group's wall-clock offset.
             stores_cluster_version,
-            /// Whether a group skips directly to the newest shard map, and resumes serving slots whose migration was
-            /// rejected.
+            /// Whether a group may skip intermediate shard maps, and takes back slots that their destination has rejected.
             skips_epochs,
             /// Whether a cluster may have 256 nodes rather than 64.
             allows_many_nodes,
@@ -199,20 +199,20 @@ rules! {
             reads_streams_like_redis,
             /// Whether flushing a database is limited only by the work limit, not by the number of keys.
             meters_flushes,
-            /// Whether a command stops serving blocked clients once serving them has added 64 MiB.
+            /// Whether a command stops serving the clients that it unblocks once that has used 64 MiB of extra memory.
             bounds_serving_waiters,
             /// Whether two-phase commit steps carry the transaction's lock priority (`ticket`) and wall-clock time.
             has_transaction_terms,
             /// Whether a blocking pop on keys of several groups skips keys of the wrong type once its client has blocked.
             skips_keys_of_other_types,
-            /// Whether, if several clients' commands are batched in one transaction, a command must not touch a key
-            /// that an earlier one filled for a blocked client.
+            /// Whether blocked clients keep their priority when several clients' commands share a transaction: once a
+            /// command pushes to a key that a client is blocked on, the later commands must not touch that key.
             serves_waiters_between_calls,
             /// Whether a request can ask which keys its scripts have read (`READS`).
             reports_read_keys,
             /// Whether a read can avoid updating its keys' access statistics (`UNTOUCHED`).
             has_untouched_reads,
-            /// Whether a gateway can keep a blocked client's position in a group's wait queues (`LOCKS WATCH`).
+            /// Whether a client blocked on keys of several groups can hold a place in each queue (`LOCKS WATCH`).
             has_watchers,
             /// Whether a cross-group pipeline can lock its keys up front to preserve its order (`LOCKS TAKE`).
             has_locked_batches,
@@ -249,19 +249,20 @@ rules! {
             passes_time_alone,
             /// Whether a member's replacement is undone if the node returns with its old data directory.
             undoes_replacements,
-            /// Whether the internal `LOADSLOT` command accepts serialized slot data with compactly encoded streams.
+            /// Whether `LOADSLOT`, the internal command that loads a slot's data, accepts format 6, which has compact
+            /// streams.
             loads_piece_format_6,
             /// Whether trimming a large stream drops whole nodes of its tree.
             cuts_stream_nodes,
             /// Whether trimming a stream with `ACKED` remembers how far it has scanned.
             keeps_trim_frontier,
-            /// Whether one pop can serve several clients that are blocked on keys in multiple groups (the internal
-            /// `BLOCK JOIN` and `SERVE`).
+            /// Whether clients blocked on keys in several Raft groups can share one transaction that pops an element
+            /// for each of them (the internal `BLOCK JOIN` and `SERVE`).
             serves_guests,
             /// Whether a node at its memory limit accepts an element that `LMOVE` or the like moves from another group
             /// (`CARRY`).
             carries_elements,
-            /// Whether the first chunk of a value that moves between groups declares the whole value's memory cost.
+            /// Whether a large value sent to another group in chunks states its total memory cost in the first chunk.
             announces_staged_cost,
             /// Whether `HEXPIRE` and related commands run when `maxmemory` is reached.
             exempts_field_deadlines,
@@ -290,20 +291,20 @@ rules! {
             confirms_users_without_idle_groups,
             /// Whether a command's random seed mixes its slot, log time and log index as separate inputs.
             separates_draws,
-            /// Whether a cross-group transaction's multi-slot request (`GROUPED`) reports a reply over 1 MiB as too
-            /// large even in the slot that decides the commit.
+            /// Whether the group that decides a cross-group transaction also reports a reply over 1 MiB as too large,
+            /// when it runs a request for several slots (`GROUPED`).
             reports_large_replies,
             /// Whether a session records the gateway that opened it, and ends when that gateway opens one after a restart.
             has_session_owners,
-            /// Whether a node suspends a closed connection's blocked commands on all its cores, so that gateways need
-            /// no connection per core.
+            /// Whether a node tells all its cores when a connection closes, so that each suspends that connection's
+            /// blocked commands. A gateway then needs only one connection to the node, not one per core.
             relays_hang_ups,
             /// Whether two counters, such as a request ID and a slot, are hashed separately, not combined by XOR first.
             hashes_counters_apart,
             /// Whether a transaction that reads a TTL uses a time no earlier than when its keys were locked.
             dates_remaining_lifetimes,
-            /// Whether the reply and script limits grow by the size of the stream entries that a command decodes from
-            /// compact storage.
+            /// Whether a command that expands compactly stored stream entries has its reply and script limits raised by
+            /// the expanded size.
             credits_unpacked_streams,
         }
     }

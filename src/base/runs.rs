@@ -4,15 +4,10 @@ use std::fmt::Display;
 
 /// Formats inclusive ranges as a comma-separated list.
 pub fn format<T: Display + PartialEq>(runs: &[(T, T)]) -> String {
-    let texts: Vec<String> = runs
-        .iter()
-        .map(
-            |(first, last)| {
-                if first == last { first.to_string() } else { format!("{first}-{last}") }
-            },
-        )
-        .collect();
-    texts.join(",")
+    let format_run = |(first, last): &(T, T)| {
+        if first == last { first.to_string() } else { format!("{first}-{last}") }
+    };
+    runs.iter().map(format_run).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

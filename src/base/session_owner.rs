@@ -14,8 +14,8 @@ pub struct SessionOwner {
 }
 
 impl SessionOwner {
-    /// Whether this is a later instance of the same gateway. The ordering keeps a dead instance's delayed request from
-    /// ending the current instance's sessions.
+    /// Whether `self` is the same gateway as `other`, but started later. Comparing start times keeps a delayed request
+    /// from before a restart from ending the sessions opened since.
     pub fn succeeds(self, other: Self) -> bool {
         (self.node, self.core) == (other.node, other.core) && self.started > other.started
     }

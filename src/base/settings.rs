@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::call::{arguments_of, call_of};
 
-/// The format version that starts an encoded user table if the cluster's settings follow as the next item.
+/// The format version of an encoded ACL user table that also holds the cluster's settings, right after this item.
 pub const FORMAT: &[u8] = b"2";
 
 /// The name of the setting that selects keyspace event classes, using Redis' letters.

@@ -27,7 +27,7 @@ pub const DENIED: &str = "NOPERM No permissions to run this command, or to acces
 /// The error for a command that a group cannot parse. Cluster version 4 also returns it for transaction steps added later.
 pub const MALFORMED_CALL: &str = "ERR Protocol error: malformed call";
 
-const UNKNOWN_COMMAND: &str = "ERR unknown command";
+const UNKNOWN_COMMAND_PREFIX: &str = "ERR unknown command";
 const NOGROUP_PREFIX: &str = "NOGROUP";
 
 /// The error prefix for exceeded script limits. It must not change, because replaying version 3 entries depends on it.
@@ -84,7 +84,7 @@ impl<'a> Signal<'a> {
         let has_code_of = |text: &str| text.split(' ').next().and_then(after).is_some();
         if let Some(ids) = after(SLOT_ELSEWHERE) {
             Some(Self::SlotElsewhere { stream_ids: ids.trim_ascii() })
-        } else if let Some(rest) = after(UNKNOWN_COMMAND) {
+        } else if let Some(rest) = after(UNKNOWN_COMMAND_PREFIX) {
             let name = rest.split(|&byte| byte == b'\'').nth(1).unwrap_or_default();
             Some(Self::UnknownCommand { name })
         } else if let Some(numbers) = after(ABORTED) {
@@ -116,7 +116,7 @@ pub fn slot_elsewhere(stream_ids: &[impl Display]) -> String {
 
 /// The text of [`Signal::UnknownCommand`].
 pub fn unknown_command(name: &str, arguments: &str) -> String {
-    format!("{UNKNOWN_COMMAND} '{name}', with args beginning with: {arguments}")
+    format!("{UNKNOWN_COMMAND_PREFIX} '{name}', with args beginning with: {arguments}")
 }
 
 /// Formats the error for an atomic batch whose operation at `position` failed ([`Signal::BatchAborted`]).
@@ -174,10 +174,10 @@ mod tests {
     }
 
     #[test]
-    fn other_replies_carry_no_signal() {
-        for reply in
-            ["-ERR syntax error\r\n", "-TRYAGAIN later\r\n", "-ABORTED x y\r\n", "+NOPERM\r\n", ""]
-        {
+    fn ordinary_replies_are_not_parsed_as_internal_signals() {
+        let ordinary =
+            ["-ERR syntax error\r\n", "-TRYAGAIN later\r\n", "-ABORTED x y\r\n", "+NOPERM\r\n", ""];
+        for reply in ordinary {
             assert_eq!(Signal::in_reply(reply.as_bytes()), None, "{reply}");
         }
     }

@@ -57,10 +57,10 @@ impl fmt::Display for Slot {
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const LOW_BITS: u64 = u64::from_le_bytes([1; 8]);
-    const BRACES: u64 = u64::from_le_bytes([b'{'; 8]);
+    const OPEN_BRACE_IN_EACH_BYTE: u64 = u64::from_le_bytes([b'{'; 8]);
     // The XOR turns each `{` into zero. The subtraction then sets the high bit of the first zero byte.
     let borrows = |word: &[u8; 8]| {
-        let differences = u64::from_le_bytes(*word) ^ BRACES;
+        let differences = u64::from_le_bytes(*word) ^ OPEN_BRACE_IN_EACH_BYTE;
         differences.wrapping_sub(LOW_BITS) & !differences
     };
     let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
@@ -106,10 +106,8 @@ fn crc16(bytes: &[u8]) -> u16 {
         [first, second, ref rest @ ..] => {
             let head = crc_table_entry(rest.len() + 1, first ^ high)
                 ^ crc_table_entry(rest.len(), second ^ low);
-            rest.iter()
-                .rev()
-                .enumerate()
-                .fold(head, |crc, (zeros, &byte)| crc ^ crc_table_entry(zeros, byte))
+            let from_end = rest.iter().rev().enumerate();
+            from_end.fold(head, |crc, (zeros, &byte)| crc ^ crc_table_entry(zeros, byte))
         }
     }
 }

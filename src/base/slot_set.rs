@@ -72,9 +72,8 @@ impl SlotSet {
 fn slots_in_bitmap(words: impl Iterator<Item = u64>) -> impl Iterator<Item = Slot> {
     let used = words.zip(0_u16..).filter(|(word, _)| *word != 0);
     used.flat_map(|(word, at)| {
-        (0..64)
-            .filter(move |bit| word >> bit & 1 == 1)
-            .filter_map(move |bit| Slot::new(at * 64 + bit))
+        let set_bits = (0..64).filter(move |bit| word >> bit & 1 == 1);
+        set_bits.filter_map(move |bit| Slot::new(at * 64 + bit))
     })
 }
 
@@ -104,18 +103,18 @@ impl fmt::Debug for SlotSet {
 mod tests {
     use super::*;
 
-    fn test_slot(number: u16) -> Slot {
+    fn slot_from_number(number: u16) -> Slot {
         Slot::new(number).expect("in range")
     }
 
     #[test]
     fn contains_inserted_slots_but_not_removed_ones() {
-        let mut set: SlotSet = [0, 63, 64, 16_383].into_iter().map(test_slot).collect();
-        set.remove(test_slot(64));
+        let mut set: SlotSet = [0, 63, 64, 16_383].into_iter().map(slot_from_number).collect();
+        set.remove(slot_from_number(64));
         let numbers: Vec<u16> = set.iter().map(Slot::number).collect();
         assert_eq!(numbers, [0, 63, 16_383]);
         assert_eq!(set.len(), 3);
-        assert!(!set.contains(test_slot(64)) && set.contains(test_slot(63)));
+        assert!(!set.contains(slot_from_number(64)) && set.contains(slot_from_number(63)));
     }
 
     #[test]

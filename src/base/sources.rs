@@ -10,7 +10,7 @@ use super::call::{call_of, push_argument, split_argument};
 pub const SOURCES: &[u8] = b"SOURCES";
 
 /// The encoded form of the `SOURCES` argument.
-const ENCODED_PREFIX: &[u8] = b"\x07\0\0\0SOURCES";
+const ENCODED_SOURCES_ARGUMENT: &[u8] = b"\x07\0\0\0SOURCES";
 
 /// The code in the response to a command that was not run because its group lacks a script's source.
 pub const MISSING: i64 = 1;
@@ -20,14 +20,14 @@ pub type Name = [u8; 40];
 
 /// Writes the `SOURCES` prefix, which lists scripts' hashes and source code, into a command being encoded.
 pub fn write<'a>(sources: impl IntoIterator<Item = (&'a Name, &'a [u8])>, call: &mut Vec<u8>) {
-    call.extend_from_slice(ENCODED_PREFIX);
+    call.extend_from_slice(ENCODED_SOURCES_ARGUMENT);
     push_argument(call, &call_of(sources.into_iter().flat_map(|(name, it)| [&name[..], it])));
 }
 
 /// Splits a `SOURCES` command into its script list and the inner command; `None` for other commands.
 #[inline]
 pub fn split(call: &[u8]) -> Option<(&[u8], &[u8])> {
-    split_argument(call.strip_prefix(ENCODED_PREFIX)?)
+    split_argument(call.strip_prefix(ENCODED_SOURCES_ARGUMENT)?)
 }
 
 /// Iterates over a script list's hashes and their possibly empty sources. Stops at malformed data.

@@ -31,26 +31,26 @@ pub const RAW: u8 = b'\\';
 /// The error prefix for a failed operation in an [`OPERATIONS`] batch. The operation's index and status follow.
 pub const ABORTED: &str = "ABORTED";
 
-/// The ID of the owner of a large command or reply that is transferred in chunks. A client puts it in a command's
-/// `expected` field to indicate that it accepts chunked replies. Clients send [`ANY_OWNER`], which the node replaces
-/// for a restricted user.
+/// Identifies who may access a large command or reply that is transferred in chunks. It travels in a command's
+/// `expected` field, where it also signals that the client accepts chunked replies. Clients send [`ANY_OWNER`], which
+/// the node replaces if ACL rules restrict the user.
 pub type Owner = [u8; 8];
 
-/// The default (all-zero) owner ID of chunked transfers, in its one-byte encoding.
+/// The one-byte encoding of the all-zero ID, which is the default for who owns a chunked transfer.
 pub const ANY_OWNER: &[u8] = &[0];
 
 /// The ID of a large command or reply that is transferred in chunks: its owner's ID, and a unique suffix chosen by the
 /// group.
 pub type Token = [u8; 24];
 
-/// Parses the owner ID of a chunked transfer from a command's `expected` field; `None` if that is empty.
+/// Parses who may access a chunked command or reply. That ID travels in the `expected` field; `None` if empty.
 #[inline]
 pub fn owner_of(expected: &[u8]) -> Option<Owner> {
     (!expected.is_empty()).then(|| expected.try_into().unwrap_or_default())
 }
 
-/// Parses the maximum string length from a command's `expected` field, where it may replace [`ANY_OWNER`]. This gives
-/// one node's setting the same effect on every replica.
+/// Parses the limit on string length, which a command may carry in its `expected` field instead of [`ANY_OWNER`]. The
+/// limit is a setting of the sending node, so it travels in the command for all replicas to apply the same one.
 #[inline]
 pub fn string_max_of(expected: &[u8]) -> Option<usize> {
     expected.try_into().ok().map(|bytes| u32::from_le_bytes(bytes) as usize)
@@ -72,7 +72,7 @@ pub enum Stage<'a> {
     Drop(&'a Token),
 }
 
-/// The prefix, suffix and permissions with which [`Stage::Run`] executes a command uploaded in chunks.
+/// What [`Stage::Run`] adds to a command uploaded in chunks: arguments before and after it, and ACL permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Envelope<'a> {
     /// The encoded bytes to prepend to the uploaded chunks to form the full command.
@@ -158,7 +158,8 @@ pub fn operations_of<'a>(args: &[&'a [u8]]) -> Option<Vec<Operation<'a>>> {
     rows.iter().map(read).collect()
 }
 
-/// The ID and length of a large command or reply that is transferred in chunks. It is sent in place of a reply.
+/// Refers to a large command or reply that is transferred in chunks, by its ID and length. The server answers with this
+/// handle instead of an ordinary reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Handle {
     /// The ID of the large command or reply that is transferred in chunks.

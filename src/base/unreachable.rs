@@ -13,7 +13,7 @@ pub struct Unreachable<A> {
 }
 
 /// The number of failed addresses at which the set is cleared, so that stale ones do not accumulate.
-const ADDRESSES_MAX: usize = 1_024;
+const FAILED_ADDRESSES_MAX: usize = 1_024;
 
 impl<A> Default for Unreachable<A> {
     fn default() -> Self {
@@ -36,7 +36,7 @@ impl<A: Copy + Ord> Unreachable<A> {
 
     /// Records that connecting to `address` failed.
     pub fn note(&mut self, address: A) {
-        if self.failed_addresses.len() >= ADDRESSES_MAX {
+        if self.failed_addresses.len() >= FAILED_ADDRESSES_MAX {
             self.failed_addresses.clear();
         }
         self.failed_addresses.insert(address);
@@ -65,7 +65,7 @@ mod tests {
     #[test]
     fn set_of_failed_addresses_is_bounded() {
         let mut unreachable = Unreachable::default();
-        (0..10 * ADDRESSES_MAX).for_each(|address| unreachable.note(address));
-        assert!(unreachable.failed_addresses.len() <= ADDRESSES_MAX);
+        (0..10 * FAILED_ADDRESSES_MAX).for_each(|address| unreachable.note(address));
+        assert!(unreachable.failed_addresses.len() <= FAILED_ADDRESSES_MAX);
     }
 }

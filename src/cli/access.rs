@@ -48,8 +48,8 @@ impl AccessFlags {
     /// # Errors
     /// Which file cannot be used, and why.
     pub fn read(&self) -> Result<Access, String> {
-        let access =
-            access_with_login(self.user.as_deref(), read_password(self.password_file.as_deref())?);
+        let password = read_password(self.password_file.as_deref())?;
+        let access = access_from_credentials(self.user.as_deref(), password);
         let own = self.cert.as_deref().map(|cert| (cert, self.key.as_deref().unwrap_or(cert)));
         let tls = match &self.cacert {
             _ if own.is_none() && self.key.is_some() => return Err("--key needs --cert".to_owned()),
@@ -62,7 +62,7 @@ impl AccessFlags {
 }
 
 /// Builds an `Access`, with credentials if a user or a password is given.
-pub fn access_with_login(user: Option<&str>, password: Option<Vec<u8>>) -> Access {
+pub fn access_from_credentials(user: Option<&str>, password: Option<Vec<u8>>) -> Access {
     if user.is_none() && password.is_none() {
         return Access::default();
     }

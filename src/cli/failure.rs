@@ -42,7 +42,7 @@ impl Failure {
 
     /// Records that the error message already tells the user what to do about partly written data.
     #[must_use]
-    pub fn mark_cleanup_hint(self) -> Self {
+    pub fn mark_has_cleanup_hint(self) -> Self {
         Self { has_cleanup_hint: true, ..self }
     }
 

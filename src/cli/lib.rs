@@ -20,7 +20,7 @@ pub fn address_parser() -> impl TypedValueParser<Value = String> {
 }
 
 /// Defines a command that requires a subcommand, and prints its help if none is given.
-pub fn parent_command(name: &'static str, about: &'static str) -> Command {
+pub fn command_with_subcommands(name: &'static str, about: &'static str) -> Command {
     Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
 }
 

@@ -17,7 +17,7 @@ use sunstar_wire::frame::{FrameScan, PROTOCOL_VERSION, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
 
 /// How long to wait for a response before probing whether the port speaks another protocol.
-pub const PROBE_DELAY: Micros = Micros::from_secs(1);
+pub const WRONG_PROTOCOL_PROBE_DELAY: Micros = Micros::from_secs(1);
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use sunstar_base::ClusterVersion;
 
-use crate::{Access, Categories, EventRule, Flags, Id, KeySpec, Risk, Search};
+use crate::{Access, Categories, Flags, Id, KeySearchMethod, KeySpec, KeyspaceEventRule, Risk};
 
 /// A row of the command table: a command, a subcommand, or an internal call that gateways send.
 #[non_exhaustive]
@@ -18,9 +18,9 @@ pub struct Command {
     /// The command's flags, including those of its family.
     pub flags: Flags,
     /// Whether the command is in the ACL category `@dangerous`.
-    pub risk: Risk,
+    pub acl_risk: Risk,
     /// The Redis version that introduced the command.
-    pub since: &'static str,
+    pub since_redis_version: &'static str,
     /// The one-line description shown by `COMMAND DOCS`.
     pub summary: &'static str,
     /// The command's family, as named in `COMMAND DOCS`.
@@ -37,14 +37,14 @@ pub struct Command {
     pub channels: ChannelArgs,
     /// Which arguments are shard channels. Cluster clients route by them as by keys.
     pub shard_channels: &'static [KeySpec],
-    /// The ACL categories that are not derived from `flags` and `risk`. A subcommand inherits its container's.
+    /// The ACL categories that are not derived from `flags` and `acl_risk`. A subcommand inherits its container's.
     pub(crate) topics: Categories,
     /// The Redis command tips, which tell cluster clients how to route the command.
     pub tips: &'static [CommandTip],
     /// The keyspace events that the command emits.
-    pub event: EventRule,
+    pub event: KeyspaceEventRule,
     /// How `redis.call` handles the command.
-    pub in_scripts: ScriptMode,
+    pub in_scripts: BehaviorInScripts,
     /// For an internal command: the client command whose ACL permissions apply, if their names differ.
     pub stands_for: Option<Id>,
     /// The cluster version that introduced the command. Log entries of earlier versions treat it as unknown.
@@ -70,11 +70,11 @@ pub enum ChannelArgs {
 
 /// How a command behaves when a script calls it. Replicas must agree, so it changes only with a cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScriptMode {
+pub enum BehaviorInScripts {
     /// The command is executed normally.
-    Runs,
+    Allowed,
     /// In a script, the given internal command is executed in place of this one.
-    RunsAs(Id),
+    ReplacedByCommand(Id),
     /// The command is rejected, because it depends on a connection or node, which replicas do not share.
     NotAllowed,
     /// A script that calls the command gets an unknown-command error.
@@ -88,15 +88,16 @@ pub enum ScriptMode {
 pub struct CommandTip(pub &'static str);
 
 impl Command {
-    /// Returns the defaults for a family's commands. Each command overrides the fields up to `summary`, and `container`.
-    pub(crate) const fn defaults(group: &'static str, topics: Categories) -> Self {
+    /// Returns a template table row for one family of commands. Each command then sets its own `container` and the
+    /// fields from `id` to `summary`.
+    pub(crate) const fn family_defaults(group: &'static str, topics: Categories) -> Self {
         Self {
             id: Id::PING,
             name: "",
             arity: 0,
             flags: Flags::empty(),
-            risk: Risk::Dangerous,
-            since: "",
+            acl_risk: Risk::Dangerous,
+            since_redis_version: "",
             summary: "",
             group,
             synopsis: "",
@@ -107,8 +108,8 @@ impl Command {
             shard_channels: &[],
             topics,
             tips: &[],
-            event: EventRule::Silent,
-            in_scripts: ScriptMode::NotAllowed,
+            event: KeyspaceEventRule::NoEvent,
+            in_scripts: BehaviorInScripts::NotAllowed,
             stands_for: None,
             version: ClusterVersion::FIRST,
             subcommands: &[],
@@ -117,23 +118,23 @@ impl Command {
     }
 
     /// Returns the default table entry for commands that operate on keys, and so may run in scripts.
-    pub(crate) const fn keyed_defaults(group: &'static str, topics: Categories) -> Self {
-        Self { in_scripts: ScriptMode::Runs, ..Self::defaults(group, topics) }
+    pub(crate) const fn key_command_defaults(group: &'static str, topics: Categories) -> Self {
+        Self { in_scripts: BehaviorInScripts::Allowed, ..Self::family_defaults(group, topics) }
     }
 
     /// Returns the default table entry for commands on collections, which cluster version 3 introduced.
     pub(crate) const fn collection_defaults(group: &'static str, topics: Categories) -> Self {
         let version = ClusterVersion::THIRD;
-        Self { flags: Flags::ELEMENTS, version, ..Self::keyed_defaults(group, topics) }
+        Self { flags: Flags::ELEMENTS, version, ..Self::key_command_defaults(group, topics) }
     }
 
     /// Validates a command table entry at compile time, and adds its derived flags.
     pub(crate) const fn with_derived_flags(mut self) -> Self {
-        let is_dangerous = matches!(self.risk, Risk::Dangerous);
+        let is_dangerous = matches!(self.acl_risk, Risk::Dangerous);
         assert!(is_dangerous || !self.has(Flags::ADMIN), "administration is dangerous");
         let mut keys = self.keys;
         while let [first, rest @ ..] = keys {
-            if !matches!(first.search, Search::Range) {
+            if !matches!(first.search, KeySearchMethod::FixedArgumentRange) {
                 self.flags = self.flags.union(Flags::MOVABLEKEYS);
             }
             keys = rest;
@@ -158,8 +159,9 @@ impl Command {
     /// A command with subcommands, such as `MEMORY`, may have too few arguments to reach that position.
     #[inline]
     pub const fn single_key_position(&self) -> Option<usize> {
+        use KeySearchMethod::FixedArgumentRange;
         match *self.keys {
-            [KeySpec { search: Search::Range, first, last, .. }] if first == last => {
+            [KeySpec { search: FixedArgumentRange, first, last, .. }] if first == last => {
                 Some(first.unsigned_abs() as usize)
             }
             _ => None,
@@ -217,7 +219,7 @@ impl Command {
         self.subcommands().find(|it| it.short_name().as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// Returns the subcommand `word` if groups execute this command, as with `XGROUP CREATE`; otherwise `self`.
+    /// Returns the subcommand `word` of a command on keys, such as `XGROUP CREATE`; otherwise returns `self`.
     #[inline]
     #[must_use]
     pub fn resolve_subcommand(&'static self, word: Option<&[u8]>) -> &'static Self {
@@ -249,7 +251,7 @@ impl Command {
             (Categories::ADMIN, self.has(Flags::ADMIN)),
             (Categories::PUBSUB, self.has(Flags::PUBSUB)),
             (Categories::BLOCKING, self.has(Flags::BLOCKING)),
-            (Categories::DANGEROUS, self.risk == Risk::Dangerous),
+            (Categories::DANGEROUS, self.acl_risk == Risk::Dangerous),
             (Categories::FAST, self.has(Flags::FAST)),
             (Categories::SLOW, !self.has(Flags::FAST)),
         ];

@@ -7,13 +7,13 @@ pub type EventLabel = (u8, &'static str);
 
 /// The rule that determines which keyspace notifications a command emits for the keys that it changed.
 #[derive(Clone, Copy, Debug)]
-pub enum EventRule {
+pub enum KeyspaceEventRule {
     /// No event: the command only reads, or only runs other commands.
-    Silent,
+    NoEvent,
     /// Emits the given keyspace event for each changed key, followed by `del` if the key was removed.
-    Edit(EventLabel),
-    /// Emits the same keyspace events as `Edit`, even if the first key exists and is left unchanged.
-    EditOrNoop(EventLabel),
+    EditEachKey(EventLabel),
+    /// Emits the same keyspace events as `EditEachKey`, even if the first key exists and is left unchanged.
+    EditEvenIfUnchanged(EventLabel),
     /// Emits the given keyspace event, or `del` instead if the key was removed.
     StoreOrDelete(EventLabel),
     /// Emits the keyspace event (`del` if the key was removed) once for each occurrence of a key in the arguments.
@@ -21,26 +21,26 @@ pub enum EventRule {
     /// Emits the keyspace event (`del` if the key was removed), then `expire` or `persist` if the key's expiry changed.
     StoreWithTtl(EventLabel),
     /// Emits the given keyspace event (`del` if the key was removed), and treats the key as new even if it existed.
-    Replace(EventLabel),
+    EmitAsNewKey(EventLabel),
     /// Emits the two given keyspace events in order, or `del` instead if the key was removed.
     TwoEvents(EventLabel, EventLabel),
-    /// Emits the first keyspace event like `Edit`, and the second too if the stream was trimmed (did not grow).
+    /// For `XADD`: emits the first event for the new entry, and the second if the stream was trimmed (did not grow).
     StreamAppend(EventLabel, EventLabel),
-    /// Like `Edit`, but emits the first event for the command's first key change, and the second event for its second.
-    Transfer(EventLabel, EventLabel),
+    /// Like `EditEachKey`, but emits the first event for the command's first key change, and the second event for its second.
+    EditTwoKeys(EventLabel, EventLabel),
     /// Emits the first event for a renamed key's old name, and the second for its new name.
     Rename(EventLabel, EventLabel),
-    /// The command's handler picks the keyspace events, which depend on the time. `del` follows if the key was removed.
-    ByHandler,
+    /// The handler emits the events, as they depend on the current time (`HEXPIRE`). `del` follows if the key is gone.
+    ChosenByHandler,
     /// A function that selects the event rule from the command's arguments. Their count satisfies the arity.
-    ByOptions(fn(&[&[u8]]) -> EventRule),
+    ChosenByArguments(fn(&[&[u8]]) -> KeyspaceEventRule),
 }
 
-impl EventRule {
-    /// Returns the keyspace notification rule that applies to `args`; never [`ByOptions`](Self::ByOptions).
+impl KeyspaceEventRule {
+    /// Returns the keyspace notification rule that applies to `args`; never [`ChosenByArguments`](Self::ChosenByArguments).
     #[must_use]
     pub fn resolve(self, args: &[&[u8]]) -> Self {
-        if let Self::ByOptions(choose) = self { choose(args) } else { self }
+        if let Self::ChosenByArguments(choose) = self { choose(args) } else { self }
     }
 }
 

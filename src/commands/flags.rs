@@ -14,7 +14,7 @@ bitflags::bitflags! {
         const ADMIN = 1 << 3;
         /// Belongs to Pub/Sub.
         const PUBSUB = 1 << 4;
-        /// Redis forbids the command in scripts. Sunstar decides that by [`ScriptMode`](crate::ScriptMode) instead.
+        /// Redis forbids the command in scripts. Sunstar decides that by [`BehaviorInScripts`](crate::BehaviorInScripts) instead.
         const NOSCRIPT = 1 << 5;
         /// The command may block until an element is available.
         const BLOCKING = 1 << 6;
@@ -39,7 +39,7 @@ bitflags::bitflags! {
 
         /// Any argument may be stored as a collection element, so each is subject to the value size limit.
         const ELEMENTS = 1 << 16;
-        /// Despite `DENYOOM`, the command only moves data, so it may use reserved memory at the memory limit.
+        /// The command is `DENYOOM` but only moves existing data, so at the memory limit it may still use the reserve.
         const NO_NEW_DATA = 1 << 17;
         /// Removes whole keys and does nothing else.
         const REMOVES_KEYS = 1 << 18;
@@ -63,10 +63,11 @@ bitflags::bitflags! {
 }
 
 impl Flags {
-    pub(crate) const LISTED_BY_COMMAND: Self = Self::from_bits_retain(Self::ELEMENTS.bits() - 1);
+    pub(crate) const SHOWN_IN_COMMAND_INFO: Self =
+        Self::from_bits_retain(Self::ELEMENTS.bits() - 1);
 
     /// Returns the names of the set flags, as the `COMMAND` reply lists them.
     pub fn names(self) -> impl Iterator<Item = String> {
-        (self & Self::LISTED_BY_COMMAND).iter_names().map(|(name, _)| name.to_ascii_lowercase())
+        (self & Self::SHOWN_IN_COMMAND_INFO).iter_names().map(|(name, _)| name.to_ascii_lowercase())
     }
 }

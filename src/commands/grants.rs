@@ -13,11 +13,11 @@ use crate::rights::{self, AclPatterns, Denial, KeyAccess, Need};
 pub struct Grants<'a> {
     /// The user's name.
     pub user: &'a [u8],
-    selectors: Vec<Selector<'a>>,
+    selectors: Vec<AclSelector<'a>>,
 }
 
 #[derive(Debug)]
-struct Selector<'a> {
+struct AclSelector<'a> {
     /// The selector's command list, followed by its key and channel patterns.
     rules: Vec<&'a [u8]>,
     /// The pattern matching steps performed since the last `take_steps`.
@@ -28,13 +28,9 @@ impl<'a> Grants<'a> {
     /// Decodes a user's name and the selectors that follow it. Malformed bytes grant nothing.
     pub fn read(bytes: &'a [u8]) -> Self {
         let mut parts = arguments_of(bytes).unwrap_or_default().into_iter();
-        Self {
-            user: parts.next().unwrap_or_default(),
-            selectors: parts
-                .filter_map(arguments_of)
-                .map(|rules| Selector { rules, match_steps: Cell::new(0) })
-                .collect(),
-        }
+        let user = parts.next().unwrap_or_default();
+        let selector = |rules| AclSelector { rules, match_steps: Cell::new(0) };
+        Self { user, selectors: parts.filter_map(arguments_of).map(selector).collect() }
     }
 
     /// Encodes an ACL selector, storing only the shorter of `allowed` and `denied`. `patterns` are as in `ACL SETUSER`.
@@ -65,8 +61,8 @@ impl<'a> Grants<'a> {
     }
 }
 
-impl Selector<'_> {
-    fn matches(&self, pattern: &[u8], name: &[u8]) -> bool {
+impl AclSelector<'_> {
+    fn glob_matches(&self, pattern: &[u8], name: &[u8]) -> bool {
         let mut count = |steps| {
             self.match_steps.set(self.match_steps.get() + steps);
             true
@@ -80,15 +76,16 @@ impl Selector<'_> {
     }
 }
 
-impl AclPatterns for Selector<'_> {
-    /// Checks whether an ACL pattern grants `need`. Ignores the budget: matching counts toward the script's work limit.
+impl AclPatterns for AclSelector<'_> {
+    /// Checks whether an ACL pattern allows the key or channel access in `need`. The budget for pattern matching is
+    /// unused, because the script's instruction limit already bounds that work.
     fn meet(&self, need: Need<'_>, _: &mut Budget) -> Option<bool> {
         let grants = |rule: &&[u8]| match (need, *rule) {
             (Need::Channel(name), [b'&', pattern @ ..])
-            | (Need::Key(name, _), [b'~', pattern @ ..]) => self.matches(pattern, name),
+            | (Need::Key(name, _), [b'~', pattern @ ..]) => self.glob_matches(pattern, name),
             (Need::Key(key, wanted), [b'%', only, b'~', pattern @ ..]) => {
                 let access = if *only == b'R' { KeyAccess::READ } else { KeyAccess::WRITE };
-                access.covers(wanted) && self.matches(pattern, key)
+                access.covers(wanted) && self.glob_matches(pattern, key)
             }
             (Need::AllKeys(_), b"~*" | b"%R~*") => true,
             _ => false,

@@ -1,6 +1,6 @@
 //! Looks up commands by name, in hash tables that are built at compile time.
 //!
-//! Clients and groups have a table each: `EXEC` from a client and `EXEC` in a log entry are different rows.
+//! One table has client commands, the other state machine commands: a name such as `EXEC` differs between them.
 
 use std::sync::LazyLock;
 
@@ -27,7 +27,7 @@ impl Command {
     /// Looks up a client command by its case-insensitive name.
     #[inline]
     pub fn named(name: &[u8]) -> Option<&'static Self> {
-        probe_bucket(&CLIENT_COMMANDS, name).find(|command| command.is_named(name))
+        candidates_for_name(&CLIENT_COMMANDS, name).find(|command| command.is_named(name))
     }
 
     /// Looks up a client command, or a subcommand written as in `client|id`.
@@ -53,7 +53,7 @@ impl Command {
             row_name.len() == name.len()
                 && row_name.iter().zip(name).all(|(a, b)| a.to_ascii_uppercase() == *b)
         };
-        probe_bucket(&STATE_MACHINE_COMMANDS, name)
+        candidates_for_name(&STATE_MACHINE_COMMANDS, name)
             .find(|command| matches_name(command.name.as_bytes()))
     }
 
@@ -83,7 +83,7 @@ impl Command {
 }
 
 #[inline]
-fn probe_bucket(
+fn candidates_for_name(
     table: &'static CommandHashTable,
     name: &[u8],
 ) -> impl Iterator<Item = &'static Command> + use<> {

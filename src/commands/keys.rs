@@ -19,16 +19,16 @@ pub struct KeySpec {
     /// The distance between keys; at least 1.
     pub step: i32,
     /// How the keys are located among the arguments.
-    pub search: Search,
+    pub search: KeySearchMethod,
 }
 
 /// How keys are found among a command's arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Search {
+pub enum KeySearchMethod {
     /// The keys are at fixed positions, from `first` to `last`.
-    Range,
+    FixedArgumentRange,
     /// The argument at `first` is the number of keys that follow it.
-    Counted,
+    NumKeysArgument,
     /// The key follows the last occurrence of this keyword, searching from `first`.
     Keyword(&'static str),
     /// The keys are derived from `SORT`'s `BY` and `GET` patterns, so no argument is itself a key.
@@ -68,7 +68,7 @@ bitflags::bitflags! {
 
 impl Access {
     /// Returns the names of these key access flags, as the `COMMAND` reply lists them.
-    pub fn names(self) -> impl Iterator<Item = String> {
+    pub fn flag_names(self) -> impl Iterator<Item = String> {
         let format_name =
             |name: &str| if name.len() == 2 { name.into() } else { name.to_lowercase() };
         self.iter_names().map(move |(name, _)| format_name(name))
@@ -76,12 +76,12 @@ impl Access {
 }
 
 /// Options that are followed by arbitrary text, which must not be mistaken for an option.
-const OPTIONS_WITH_TEXT: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
+const OPTIONS_WITH_TEXT_VALUE: [&str; 4] = ["BY", "GET", "STORE", "STOREDIST"];
 
 impl KeySpec {
     /// Creates a specification for the keys at positions `first` to `last`.
     pub const fn range(first: i32, last: i32, access: Access) -> Self {
-        Self { access, first, last, step: 1, search: Search::Range }
+        Self { access, first, last, step: 1, search: KeySearchMethod::FixedArgumentRange }
     }
 
     /// Returns the key positions among `count` arguments; none if the command's `numkeys` is invalid.
@@ -91,10 +91,10 @@ impl KeySpec {
         count: usize,
         argument: impl Fn(usize) -> &'a [u8],
     ) -> StepBy<Range<usize>> {
+        let step = self.step.unsigned_abs() as usize;
         match self.search {
-            Search::Range => self.position_range(count).step_by(self.step.unsigned_abs() as usize),
-            Search::Counted => {
-                let step = self.step.unsigned_abs() as usize;
+            KeySearchMethod::FixedArgumentRange => self.position_range(count).step_by(step),
+            KeySearchMethod::NumKeysArgument => {
                 self.find_movable_keys(count, &argument).unwrap_or_default().step_by(step)
             }
             _ => self.find_movable_keys(count, &argument).unwrap_or_default().step_by(1),
@@ -103,11 +103,11 @@ impl KeySpec {
 
     /// Returns the first `BY` or `GET` pattern that reads other keys. `None` unless the search is `SortPatterns`.
     pub fn sort_pattern<'a>(self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
-        if self.search != Search::SortPatterns {
+        if self.search != KeySearchMethod::SortPatterns {
             return None;
         }
-        let patterns =
-            self.text_options(args.len(), |at| args[at]).filter(|&(word, _)| word != "STORE");
+        let options = self.options_with_text_value(args.len(), |at| args[at]);
+        let patterns = options.filter(|&(word, _)| word != "STORE");
         patterns.map(|(_, at)| args[at]).find(|pattern| pattern.contains(&b'*'))
     }
 
@@ -127,13 +127,13 @@ impl KeySpec {
         argument: &dyn Fn(usize) -> &'a [u8],
     ) -> Option<Range<usize>> {
         let keyword = match self.search {
-            Search::Counted => {
+            KeySearchMethod::NumKeysArgument => {
                 let at = self.position_range(count).next()?;
                 let keys = usize::try_from(decimal::read(argument(at))?).ok()?;
                 let words = keys.checked_mul(self.step.unsigned_abs() as usize)?;
                 return (words < count - at).then(|| at + 1..at + 1 + words);
             }
-            Search::Streams => {
+            KeySearchMethod::Streams => {
                 let is = |at, word: &str| argument(at).eq_ignore_ascii_case(word.as_bytes());
                 // In `XREADGROUP`, skip the two names after `GROUP`, because either could be the word `STREAMS`.
                 let next = |&at: &usize| {
@@ -143,28 +143,25 @@ impl KeySpec {
                 let first = 1 + options.find(|&at| is(at, "STREAMS"))?;
                 return (count - first).is_multiple_of(2).then(|| first..first.midpoint(count));
             }
-            Search::Keyword(keyword) => keyword,
-            Search::SortStore => "STORE",
-            Search::Range | Search::SortPatterns => return None,
+            KeySearchMethod::Keyword(keyword) => keyword,
+            KeySearchMethod::SortStore => "STORE",
+            KeySearchMethod::FixedArgumentRange | KeySearchMethod::SortPatterns => return None,
         };
-        let (_, at) =
-            self.text_options(count, argument).filter(|&(word, _)| word == keyword).last()?;
+        let options = self.options_with_text_value(count, argument);
+        let (_, at) = options.filter(|&(word, _)| word == keyword).last()?;
         Some(at..at + 1)
     }
 
-    /// Iterates over the [`OPTIONS_WITH_TEXT`] from `first` on, each with the position of its value.
-    fn text_options<'a>(
+    /// Iterates over the [`OPTIONS_WITH_TEXT_VALUE`] from `first` on, each with the position of its value.
+    fn options_with_text_value<'a>(
         self,
         count: usize,
         argument: impl Fn(usize) -> &'a [u8],
     ) -> impl Iterator<Item = (&'static str, usize)> {
         let mut positions = self.position_range(count).start..count;
         std::iter::from_fn(move || {
-            let option = |at| {
-                OPTIONS_WITH_TEXT
-                    .into_iter()
-                    .find(|it| argument(at).eq_ignore_ascii_case(it.as_bytes()))
-            };
+            let is = |at, word: &str| argument(at).eq_ignore_ascii_case(word.as_bytes());
+            let option = |at| OPTIONS_WITH_TEXT_VALUE.into_iter().find(|word| is(at, word));
             positions.find_map(option).zip(positions.next())
         })
     }

@@ -32,8 +32,8 @@ pub mod signature;
 mod tests;
 
 pub use category::{Categories, Risk};
-pub use command::{ChannelArgs, Command, CommandTip, ScriptMode};
-pub use event::{EventLabel, EventRule};
+pub use command::{BehaviorInScripts, ChannelArgs, Command, CommandTip};
+pub use event::{EventLabel, KeyspaceEventRule};
 pub use families::{
     BitmapCommand, CallCommand, ClusterCommand, ConnectionCommand, GenericCommand, GeoCommand,
     HashCommand, HyperLogLogCommand, Id, KeyspaceCommand, ListCommand, PubSubCommand,
@@ -41,4 +41,4 @@ pub use families::{
     TransactionCommand,
 };
 pub use flags::Flags;
-pub use keys::{Access, KeySpec, Search};
+pub use keys::{Access, KeySearchMethod, KeySpec};

@@ -42,7 +42,7 @@ pub enum Denial<'a> {
 
 /// The key and channel patterns of one ACL selector.
 pub trait AclPatterns {
-    /// Returns whether the patterns grant `need`; `None` if matching exceeds `budget`.
+    /// Returns whether the ACL patterns permit the key or channel access `need`; `None` if matching exceeds `budget`.
     fn meet(&self, need: Need<'_>, budget: &mut Budget) -> Option<bool>;
 }
 
@@ -81,9 +81,8 @@ impl Command {
             let access = KeyAccess::from(self.key_access(keys, args));
             let access = KeyAccess { write: access.write && !self.is_read(), ..access };
             let named = keys.find(args.len(), |at| args[at]);
-            named
-                .map(move |at| Need::Key(args[at], access))
-                .chain(keys.sort_pattern(args).map(Need::AllKeys))
+            let needs = named.map(move |at| Need::Key(args[at], access));
+            needs.chain(keys.sort_pattern(args).map(Need::AllKeys))
         });
         let (count, need): (_, fn(_) -> _) = match self.channels {
             ChannelArgs::None => (0, Need::Channel),

@@ -12,7 +12,7 @@ pub const CLIENT_ID_PREFIX: &[u8] = b"client=";
 
 /// A record of script activity, for statistics, `ACL LOG` or `MONITOR`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScriptNote<'a> {
+pub enum ScriptEvent<'a> {
     /// The statistics of one command that scripts have called.
     CommandStats {
         /// The command's name, as in the command table.
@@ -23,7 +23,7 @@ pub enum ScriptNote<'a> {
         failed_calls: u32,
     },
     /// A script's command was denied by the user's ACL rules.
-    Denied {
+    DeniedByAcl {
         /// The ID of the client that ran the script, in decimal.
         client: &'a [u8],
         /// The user's name.
@@ -31,10 +31,10 @@ pub enum ScriptNote<'a> {
         /// The kind of object that was denied: `command`, `key` or `channel`.
         reason: &'a [u8],
         /// The name of the denied command, key or channel.
-        object: &'a [u8],
+        denied_name: &'a [u8],
     },
     /// A monitored script has run a command.
-    MonitoredCommand {
+    CommandForMonitor {
         /// The database in which the command ran.
         database: u8,
         /// The command's name and arguments, each length-prefixed.
@@ -42,7 +42,7 @@ pub enum ScriptNote<'a> {
     },
 }
 
-impl<'a> ScriptNote<'a> {
+impl<'a> ScriptEvent<'a> {
     /// Appends this record's encoding to `notes`.
     pub fn write(self, notes: &mut Vec<u8>) {
         let mut push = |tag: u8, head: &[u8], rest: &[u8]| {
@@ -55,10 +55,10 @@ impl<'a> ScriptNote<'a> {
             Self::CommandStats { name, calls, failed_calls } => {
                 push(b'C', [calls, failed_calls].map(u32::to_le_bytes).as_flattened(), name);
             }
-            Self::Denied { client, user, reason, object } => {
-                push(b'D', &[], &call_of([client, user, reason, object]));
+            Self::DeniedByAcl { client, user, reason, denied_name } => {
+                push(b'D', &[], &call_of([client, user, reason, denied_name]));
             }
-            Self::MonitoredCommand { database, call } => push(b'M', &[database], call),
+            Self::CommandForMonitor { database, call } => push(b'M', &[database], call),
         }
     }
 
@@ -72,24 +72,21 @@ impl<'a> ScriptNote<'a> {
             (b'C', rest) => {
                 let (calls, rest) = rest.split_first_chunk()?;
                 let (failed, name) = rest.split_first_chunk()?;
-                Self::CommandStats {
-                    name,
-                    calls: u32::from_le_bytes(*calls),
-                    failed_calls: u32::from_le_bytes(*failed),
-                }
+                let calls = u32::from_le_bytes(*calls);
+                Self::CommandStats { name, calls, failed_calls: u32::from_le_bytes(*failed) }
             }
             (b'D', rest) => {
-                let [client, user, reason, object] = arguments_of(rest)?[..] else { return None };
-                Self::Denied { client, user, reason, object }
+                let [client, user, reason, denied_name] = *arguments_of(rest)? else { return None };
+                Self::DeniedByAcl { client, user, reason, denied_name }
             }
-            (b'M', [database, call @ ..]) => Self::MonitoredCommand { database: *database, call },
+            (b'M', [database, call @ ..]) => Self::CommandForMonitor { database: *database, call },
             _ => return None,
         })
     }
 }
 
-/// Encodes a command for [`ScriptNote::MonitoredCommand`], truncated to about `bytes_max`. `name` is as the script wrote it.
-pub fn encode_truncated(name: &[u8], args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
+/// Encodes a command for [`ScriptEvent::CommandForMonitor`], truncated to about `bytes_max`. `name` is as the script wrote it.
+pub fn encode_command_for_monitor(name: &[u8], args: &[&[u8]], bytes_max: usize) -> Vec<u8> {
     let mut call = Vec::new();
     for argument in [name].into_iter().chain(args.iter().copied()) {
         let Some(remaining) = bytes_max.checked_sub(call.len()) else { break };
@@ -104,17 +101,18 @@ mod tests {
 
     #[test]
     fn notes_round_trip_and_unknown_kinds_are_skipped() {
-        let call = encode_truncated(b"SET", &[b"key", &[b'x'; 100], b"NX"], 20);
+        use ScriptEvent::{CommandForMonitor, CommandStats, DeniedByAcl};
+        let call = encode_command_for_monitor(b"SET", &[b"key", &[b'x'; 100], b"NX"], 20);
         assert_eq!(arguments_of(&call), Some(vec![&b"SET"[..], b"key", b"xxxxxx"]));
         let notes = [
-            ScriptNote::CommandStats { name: b"hset", calls: 7, failed_calls: 1 },
-            ScriptNote::Denied { client: b"3", user: b"app", reason: b"key", object: b"" },
-            ScriptNote::MonitoredCommand { database: 9, call: &call },
+            CommandStats { name: b"hset", calls: 7, failed_calls: 1 },
+            DeniedByAcl { client: b"3", user: b"app", reason: b"key", denied_name: b"" },
+            CommandForMonitor { database: 9, call: &call },
         ];
         let mut bytes = call_of(["?of a later program"]);
         for note in &notes {
             note.write(&mut bytes);
         }
-        assert!(ScriptNote::read_all(&bytes).eq(notes));
+        assert!(ScriptEvent::read_all(&bytes).eq(notes));
     }
 }

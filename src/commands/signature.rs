@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bitflags::Flags as _;
 
-pub use crate::Search;
+pub use crate::KeySearchMethod;
 pub use crate::command::matches_arity;
 use crate::families::FAMILIES;
 use crate::{Access, Command, Flags, Id};
@@ -37,18 +37,18 @@ pub struct Keys {
     pub step: i32,
 }
 
-/// The key search methods that are encoded as negative values of `Keys::step`: -1, -2 and so on.
-const KEY_SEARCH_METHODS: [Search; 6] = [
-    Search::Counted,
-    Search::Keyword("STORE"),
-    Search::Keyword("STOREDIST"),
-    Search::SortPatterns,
-    Search::SortStore,
-    Search::Streams,
+/// The ways to find keys without fixed positions. A `Keys::step` of -1 selects the first, -2 the second, etc.
+const KEY_SEARCH_METHODS: [KeySearchMethod; 6] = [
+    KeySearchMethod::NumKeysArgument,
+    KeySearchMethod::Keyword("STORE"),
+    KeySearchMethod::Keyword("STOREDIST"),
+    KeySearchMethod::SortPatterns,
+    KeySearchMethod::SortStore,
+    KeySearchMethod::Streams,
 ];
 
 /// The `step` value for a key count followed by key-value pairs.
-const COUNTED_PAIRS: i32 = -7;
+const NUMKEYS_THEN_PAIRS_STEP: i32 = -7;
 
 impl Signature {
     /// Returns the signature of the command `name`, in any case. A linear search, meant for building tables at compile
@@ -58,17 +58,15 @@ impl Signature {
     /// If there is no such command.
     pub const fn of(name: &str) -> Self {
         let mut at = 0;
-        while !(has_signature(command_at(at)) && command_at(at).name.eq_ignore_ascii_case(name)) {
+        while !(has_signature(command_at_table_index(at))
+            && command_at_table_index(at).name.eq_ignore_ascii_case(name))
+        {
             at += 1;
             assert!(at < Id::COUNT, "the command has a signature");
         }
-        let Command { name, arity, keys, .. } = *command_at(at);
-        Self {
-            name,
-            arity,
-            flags: FLAG_NAMES[at].0.as_str(),
-            keys: KEY_SPECS[at].split_at(keys.len()).0,
-        }
+        let Command { name, arity, keys, .. } = *command_at_table_index(at);
+        let keys = KEY_SPECS[at].split_at(keys.len()).0;
+        Self { name, arity, flags: FLAG_NAMES[at].0.as_str(), keys }
     }
 }
 
@@ -99,15 +97,15 @@ impl Keys {
     }
 
     /// Returns how the keys are located among the arguments.
-    pub const fn search(self) -> Search {
+    pub const fn search(self) -> KeySearchMethod {
         match self.step {
             -6..0 => KEY_SEARCH_METHODS[self.step.unsigned_abs() as usize - 1],
-            COUNTED_PAIRS => Search::Counted,
-            _ => Search::Range,
+            NUMKEYS_THEN_PAIRS_STEP => KeySearchMethod::NumKeysArgument,
+            _ => KeySearchMethod::FixedArgumentRange,
         }
     }
 
-    /// Returns the positions of these keys in a command of `count` arguments. Only for a [`Search::Range`].
+    /// Returns the positions of these keys in a command of `count` arguments. Only for a [`KeySearchMethod::FixedArgumentRange`].
     pub fn positions(self, count: usize) -> impl Iterator<Item = usize> + Clone {
         self.to_key_spec().position_range(count).step_by(self.step.unsigned_abs() as usize)
     }
@@ -140,7 +138,7 @@ impl Keys {
 
     const fn to_key_spec(self) -> crate::KeySpec {
         let Self { first, last, step, .. } = self;
-        let step = if step == COUNTED_PAIRS { 2 } else { step };
+        let step = if step == NUMKEYS_THEN_PAIRS_STEP { 2 } else { step };
         crate::KeySpec { access: Access::empty(), first, last, step, search: self.search() }
     }
 }
@@ -154,7 +152,7 @@ const fn has_signature(row: &Command) -> bool {
     row.id.is_keyed() || matches!(row.id, Id::ONCE)
 }
 
-const fn command_at(mut index: usize) -> &'static Command {
+const fn command_at_table_index(mut index: usize) -> &'static Command {
     let mut family = 0;
     while index >= FAMILIES[family].len() {
         (index, family) = (index - FAMILIES[family].len(), family + 1);
@@ -166,12 +164,12 @@ const KEY_SPECS_MAX: usize = 3;
 
 /// A fixed-size buffer of space-separated flag names, built at compile time.
 #[derive(Clone, Copy)]
-struct FlagText([u8; 40], usize);
+struct FlagNamesBuffer([u8; 40], usize);
 
 /// The names of the flags that are set in `$bits`.
 macro_rules! text {
     ($type:ty, $bits:expr) => {{
-        let (mut text, mut flags) = (FlagText([0; _], 0), <$type>::FLAGS);
+        let (mut text, mut flags) = (FlagNamesBuffer([0; _], 0), <$type>::FLAGS);
         while let [flag, rest @ ..] = flags {
             if $bits.contains(*flag.value()) {
                 text.push(flag.name().as_bytes());
@@ -182,7 +180,7 @@ macro_rules! text {
     }};
 }
 
-impl FlagText {
+impl FlagNamesBuffer {
     const fn push(&mut self, name: &[u8]) {
         let (start, mut at) = (if self.1 == 0 { 0 } else { self.1 + 1 }, 0);
         self.0[self.1] = b' ';
@@ -201,13 +199,13 @@ impl FlagText {
 }
 
 /// The flag names and key access names of each command with a signature, indexed by `Id::index`.
-const FLAG_NAMES: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
+const FLAG_NAMES: &[(FlagNamesBuffer, [FlagNamesBuffer; KEY_SPECS_MAX])] = &{
     let (mut texts, mut at) =
-        ([(FlagText([0; _], 0), [FlagText([0; _], 0); KEY_SPECS_MAX]); Id::COUNT], 0);
+        ([(FlagNamesBuffer([0; _], 0), [FlagNamesBuffer([0; _], 0); KEY_SPECS_MAX]); Id::COUNT], 0);
     while at < Id::COUNT {
-        let (row, mut run) = (command_at(at), 0);
+        let (row, mut run) = (command_at_table_index(at), 0);
         if has_signature(row) {
-            let flags = row.flags.intersection(Flags::LISTED_BY_COMMAND);
+            let flags = row.flags.intersection(Flags::SHOWN_IN_COMMAND_INFO);
             texts[at].0 = text!(Flags, flags);
             while run < row.keys.len() {
                 texts[at].1[run] = text!(Access, row.keys[run].access);
@@ -222,18 +220,18 @@ const FLAG_NAMES: &[(FlagText, [FlagText; KEY_SPECS_MAX])] = &{
 const KEY_SPECS: &[[Keys; KEY_SPECS_MAX]] = &{
     let (mut all, mut at) = ([[Keys::one(""); KEY_SPECS_MAX]; Id::COUNT], 0);
     while at < Id::COUNT {
-        let (row, mut run) = (command_at(at), 0);
+        let (row, mut run) = (command_at_table_index(at), 0);
         while run < row.keys.len() {
             let crate::KeySpec { first, last, step, search, .. } = row.keys[run];
             let step = match search {
-                Search::Range => step,
-                Search::Counted if step == 2 => COUNTED_PAIRS,
-                Search::Counted => -1,
-                Search::Keyword(word) if word.eq_ignore_ascii_case("STORE") => -2,
-                Search::Keyword(_) => -3,
-                Search::SortPatterns => -4,
-                Search::SortStore => -5,
-                Search::Streams => -6,
+                KeySearchMethod::FixedArgumentRange => step,
+                KeySearchMethod::NumKeysArgument if step == 2 => NUMKEYS_THEN_PAIRS_STEP,
+                KeySearchMethod::NumKeysArgument => -1,
+                KeySearchMethod::Keyword(word) if word.eq_ignore_ascii_case("STORE") => -2,
+                KeySearchMethod::Keyword(_) => -3,
+                KeySearchMethod::SortPatterns => -4,
+                KeySearchMethod::SortStore => -5,
+                KeySearchMethod::Streams => -6,
             };
             all[at][run] = Keys { access: FLAG_NAMES[at].1[run].as_str(), first, last, step };
             run += 1;

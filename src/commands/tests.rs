@@ -3,7 +3,7 @@
 use crate::families::FAMILIES;
 use crate::rights::{KeyAccess, Need};
 use crate::signature::{self, Signature};
-use crate::{Categories, Command, EventRule, Flags, Id};
+use crate::{Categories, Command, Flags, Id, KeyspaceEventRule};
 
 fn all_commands() -> impl Iterator<Item = &'static Command> {
     FAMILIES.iter().copied().flatten()
@@ -46,7 +46,7 @@ fn clients_name_commands_in_any_case_and_calls_in_upper_case() {
 fn a_command_on_keys_either_reads_or_writes_and_has_events_if_it_writes() {
     for row in all_commands().filter(|row| row.id.is_keyed() && !row.keys.is_empty()) {
         assert_ne!(row.is_read(), row.has(Flags::WRITE), "{row:?}");
-        let is_silent = matches!(row.event.resolve(&[&b"LEFT"[..]; 6]), EventRule::Silent);
+        let is_silent = matches!(row.event.resolve(&[&b"LEFT"[..]; 6]), KeyspaceEventRule::NoEvent);
         // These commands' handlers record their keyspace events themselves.
         let is_own = matches!(row.id, Id::XACK | Id::XACKDEL | Id::XAUTOCLAIM | Id::XCLAIM)
             || matches!(row.id, Id::XDELEX | Id::XNACK | Id::XREADGROUP);
@@ -106,10 +106,10 @@ fn required_permissions_depend_on_the_arguments() {
 
 #[test]
 fn signatures_match_the_command_table() {
-    const SET: Signature = Signature::of("SET");
-    assert_eq!((SET.name, SET.arity, SET.flags), ("set", -3, "write denyoom"));
-    assert_eq!(SET.keys, [signature::Keys::one("RW access update variable_flags")]);
-    assert_eq!(SET.keys[0].access_in(&[b"set", b"k", b"v"]), "OW update");
+    let set = const { Signature::of("SET") };
+    assert_eq!((set.name, set.arity, set.flags), ("set", -3, "write denyoom"));
+    assert_eq!(set.keys, [signature::Keys::one("RW access update variable_flags")]);
+    assert_eq!(set.keys[0].access_in(&[b"set", b"k", b"v"]), "OW update");
     assert!(Signature::of("MSETEX").keys[0].find(8, |_| b"2").eq([2, 4]));
     assert!(signature::matches_arity(2, 2) && !signature::matches_arity(2, 3));
     assert!(signature::matches_arity(-2, 3) && !signature::matches_arity(-2, 1));

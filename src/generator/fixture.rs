@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use sunstar_commands::Command;
 
-use super::values::{KEY_PLACEHOLDER, LONG_NUMBER};
+use super::values::{FIRST_KEY_PLACEHOLDER, LONG_NUMERIC_STRING};
 
 /// A key's value, as the `;`-separated commands that create it. The key is implicit unless marked by `<key>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ const FIXTURES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The commands that fill a key of each type with large values, for generated commands with repeated arguments.
+/// Setup commands that give a key of each type large values. Used to test commands that repeat their arguments.
 const LARGE_FIXTURES: &[(&str, &str)] = &[
     ("string", "SET LARGE"),
     ("bitmap", "SET LARGE"),
@@ -61,7 +61,7 @@ impl Fixture {
     }
 
     /// Picks initial key data with large values, of the type that `command` operates on.
-    pub(super) fn large_for_command(command: &Command, random: &mut Rng) -> Self {
+    pub(super) fn large_values_for_command(command: &Command, random: &mut Rng) -> Self {
         Self::choose(LARGE_FIXTURES, command, random)
     }
 
@@ -72,20 +72,21 @@ impl Fixture {
 
     /// Returns initial key data of a different Redis type.
     #[must_use]
-    pub fn of_other_type(self) -> Self {
+    pub fn with_other_redis_type(self) -> Self {
         Self(if self.0.starts_with("HSET") { "SET N" } else { "HSET 1 N" })
     }
 
     /// Returns the commands that fill `key` with this test data. `number`, the key's index, varies the values.
     pub fn setup_commands(self, key: &str, number: usize) -> Vec<Vec<String>> {
-        let text = self.0.replace("LONG", LONG_NUMBER).replace('N', &(4 + number).to_string());
+        let text =
+            self.0.replace("LONG", LONG_NUMERIC_STRING).replace('N', &(4 + number).to_string());
         let command = |line: &str| {
             let word = |it: &str| match it {
                 "LARGE" => "x".repeat(Self::LARGE_BYTES),
                 _ => it.to_owned(),
             };
             let mut words: Vec<_> = line.split(' ').map(word).collect();
-            match words.iter_mut().find(|word| *word == KEY_PLACEHOLDER) {
+            match words.iter_mut().find(|word| *word == FIRST_KEY_PLACEHOLDER) {
                 Some(word) => key.clone_into(word),
                 None => words.insert(1, key.to_owned()),
             }

@@ -17,9 +17,10 @@ mod values;
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use sunstar_commands::{Command, ScriptMode};
+use sunstar_commands::{BehaviorInScripts, Command};
 
 pub use self::fixture::Fixture;
+use self::values::FIRST_KEY_PLACEHOLDER;
 
 /// The maximum number of distinct keys in a generated command: a destination and three sources.
 pub const KEYS_MAX: usize = 4;
@@ -32,7 +33,7 @@ pub struct GeneratedCommand {
     pub command: &'static Command,
     /// The command's uppercase name and subcommand, followed by its arguments.
     pub words: Vec<String>,
-    /// How many of the key names given to the generator the command uses. It always uses the first ones.
+    /// The command uses the first `key_count` of the key names that were given to the generator.
     pub key_count: usize,
     /// The data that the command's keys should hold.
     pub fixture: Fixture,
@@ -41,7 +42,8 @@ pub struct GeneratedCommand {
 /// Iterates over the client commands that groups execute, including those that they execute only in scripts.
 pub fn state_machine_commands() -> impl Iterator<Item = &'static Command> + Clone {
     Command::all_with_subcommands().filter(|row| {
-        let runs = matches!(row.container().in_scripts, ScriptMode::Runs | ScriptMode::RunsAs(_));
+        use BehaviorInScripts::{Allowed, ReplacedByCommand};
+        let runs = matches!(row.container().in_scripts, Allowed | ReplacedByCommand(_));
         row.id.is_keyed() && !row.keys.is_empty()
             || runs && if row.is_subcommand() { !row.keys.is_empty() } else { !row.is_container() }
     })
@@ -50,7 +52,7 @@ pub fn state_machine_commands() -> impl Iterator<Item = &'static Command> + Clon
 impl GeneratedCommand {
     /// Generates random arguments for `command`. Occasionally a key is used twice.
     pub fn random(command: &'static Command, keys: &[String; KEYS_MAX], random: &mut Rng) -> Self {
-        let repeats = Repetition { count: random.usize(1..KEYS_MAX), are_identical: false };
+        let repeats = ArgumentRepetition { count: random.usize(1..KEYS_MAX), are_identical: false };
         let mut words = random_args(command, &keys[0], repeats, random);
         let mut key_count = 0;
         for run in command.keys {
@@ -65,14 +67,14 @@ impl GeneratedCommand {
 
     /// Generates arguments in which every repeatable part occurs `count` times, key lists alternate between two keys,
     /// and random sampling requests `count` elements. The keys' content has elements of [`Fixture::LARGE_BYTES`].
-    pub fn generate_repeating(
+    pub fn generate_with_repeated_args(
         command: &'static Command,
         keys: &[String; KEYS_MAX],
         count: usize,
         random: &mut Rng,
     ) -> Self {
-        let mut words =
-            random_args(command, &keys[0], Repetition { count, are_identical: true }, random);
+        let repeats = ArgumentRepetition { count, are_identical: true };
+        let mut words = random_args(command, &keys[0], repeats, random);
         let mut key_count = 0;
         for run in command.keys {
             let first = key_count.min(KEYS_MAX - 2);
@@ -81,7 +83,8 @@ impl GeneratedCommand {
                 key_count = key_count.max(first + number % 2 + 1);
             }
         }
-        Self { command, words, key_count, fixture: Fixture::large_for_command(command, random) }
+        let fixture = Fixture::large_values_for_command(command, random);
+        Self { command, words, key_count, fixture }
     }
 
     /// Returns whether the command picks elements or keys at random.
@@ -92,7 +95,7 @@ impl GeneratedCommand {
 
 /// How to expand the repeatable parts (`...`) of a command's synopsis.
 #[derive(Clone, Copy)]
-struct Repetition {
+struct ArgumentRepetition {
     count: usize,
     /// Whether every repetition has the same options and values as the first.
     are_identical: bool,
@@ -102,7 +105,7 @@ struct Repetition {
 fn random_args(
     command: &Command,
     first_key: &str,
-    repeats: Repetition,
+    repeats: ArgumentRepetition,
     random: &mut Rng,
 ) -> Vec<String> {
     let spaced = ["[", "]", "<", ">"]
@@ -118,13 +121,13 @@ fn random_args(
             "num-vertices" => (2 + repeats.count).to_string(),
             _ if is_keyword(name) => name.to_owned(),
             "numkeys" | "numfields" | "numids" => repeats.count.to_string(),
-            _ if !repeats.are_identical => pick(name).replace(values::KEY_PLACEHOLDER, first_key),
+            _ if !repeats.are_identical => pick(name).replace(FIRST_KEY_PLACEHOLDER, first_key),
             "count" if command.name.contains("rand") => format!("-{}", repeats.count),
             "field" | "member" => values::LARGE_FIELD_NAME.to_owned(),
             _ => drawn
                 .entry(name)
                 .or_insert_with(|| pick(name))
-                .replace(values::KEY_PLACEHOLDER, first_key),
+                .replace(FIRST_KEY_PLACEHOLDER, first_key),
         }
     }));
     words
@@ -134,7 +137,7 @@ fn random_args(
 /// get the same count, so that keys agree with their count, weights and IDs.
 fn expand_synopsis<'a>(
     synopsis: &[&'a str],
-    repeats: Repetition,
+    repeats: ArgumentRepetition,
     random: &mut Rng,
     names: &mut Vec<&'a str>,
 ) {
@@ -144,7 +147,7 @@ fn expand_synopsis<'a>(
     loop {
         let (token, item);
         (token, item, rest) = match rest {
-            // `WEIGHTS` is the only keyword that is not repeated along with its values.
+            // Other keywords are repeated with each value, but `WEIGHTS` appears once, before all its values.
             [item @ ["WEIGHTS"], rest @ ..] => (None, *item, rest),
             [[token], item, rest @ ..] if is_keyword(token) => (Some(*token), *item, rest),
             [item, rest @ ..] => (None, *item, rest),

@@ -4,10 +4,10 @@ use fastrand::Rng;
 use sunstar_commands::{Command, Id};
 
 /// The placeholder for the command's first key.
-pub(super) const KEY_PLACEHOLDER: &str = "<key>";
+pub(super) const FIRST_KEY_PLACEHOLDER: &str = "<key>";
 
 /// A numeric string that is too long for the packed encoding of a collection.
-pub(super) const LONG_NUMBER: &str =
+pub(super) const LONG_NUMERIC_STRING: &str =
     "1.000000000000000000000000000000000000000000000000000000000000000000000000000000";
 
 /// The name of a field or member present in every large generated collection. In a hash, its value is large.
@@ -61,7 +61,9 @@ pub(super) fn pick_value(
         (_, "type") => &["string", "list"],
         (_, "radius" | "width" | "height") => &["200", "900000"],
         (_, "score" | "weight" | "float-increment") => &["2", "-1.5", "10"],
-        (_, "value" | "element" | "member" | "field") => &["1", "2", "3", "new", "", LONG_NUMBER],
+        (_, "value" | "element" | "member" | "field") => {
+            &["1", "2", "3", "new", "", LONG_NUMERIC_STRING]
+        }
         // Small integers are valid as most counts, ranks, coordinates, elements and IDs.
         _ => &["1", "2", "3"],
     };

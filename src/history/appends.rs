@@ -141,7 +141,8 @@ impl<'a> AppendList<'a> {
         placed
     }
 
-    /// Adds the acknowledged appends that end beyond the longest value read, and reports missing earlier ones as lost.
+    /// Checks the acknowledged appends that no read has shown. One that ends beyond the `longest` value read is added
+    /// to `placed`. Any other should have been in that value, and is reported as lost.
     fn add_unread_appends(
         &self,
         longest: usize,
@@ -192,9 +193,7 @@ impl<'a> AppendList<'a> {
         let mut furthest: Option<&Read<'_>> = None;
         for append in &placed {
             while let Some(next) = over.next_if(|next| next.record.precedes(append.record)) {
-                furthest = furthest
-                    .filter(|furthest| furthest.value.len() > next.value.len())
-                    .or(Some(next));
+                furthest = furthest.filter(|it| it.value.len() > next.value.len()).or(Some(next));
             }
             if let Some(furthest) = furthest.filter(|furthest| furthest.value.len() >= append.end) {
                 let text = "the read shows an append that began after it was over:";

@@ -37,7 +37,7 @@ struct ObservedSum<'a> {
     record: &'a Record,
     sum: i128,
     /// The amount added by the command that returned this counter value; 0 for a read.
-    own_delta: i128,
+    own_increment: i128,
 }
 
 impl<'a> Counter<'a> {
@@ -52,16 +52,16 @@ impl<'a> Counter<'a> {
                 (Operation::Get, Some(answer)) => {
                     let text = answer.value.as_deref().unwrap_or(b"0");
                     let sum = std::str::from_utf8(text).ok()?.parse::<i64>().ok()?;
-                    observed_sums.push(ObservedSum { record, sum: sum.into(), own_delta: 0 });
+                    observed_sums.push(ObservedSum { record, sum: sum.into(), own_increment: 0 });
                 }
                 (Operation::Increment { delta }, answer) => {
                     only_increases &= *delta > 0;
                     match answer {
                         Some(answer) if answer.status == Status::Done => {
-                            let (sum, own_delta) = (answer.number.into(), (*delta).into());
-                            observed_sums.push(ObservedSum { record, sum, own_delta });
-                            acked_increments.push((record.completed, own_delta));
-                            maybe_applied.push((record.invoked, own_delta));
+                            let (sum, own_increment) = (answer.number.into(), (*delta).into());
+                            observed_sums.push(ObservedSum { record, sum, own_increment });
+                            acked_increments.push((record.completed, own_increment));
+                            maybe_applied.push((record.invoked, own_increment));
                         }
                         Some(_) => return None,
                         None if record.is_open() => {
@@ -83,16 +83,17 @@ impl<'a> Counter<'a> {
         for observed in &self.observed_sums {
             let certain = self.acked_increments.sum_before(observed.record.invoked);
             let possible = self.maybe_applied.sum_through(observed.record.completed);
-            let fixed = certain.positive + certain.negative + observed.own_delta;
-            let least = fixed + possible.negative - certain.negative - observed.own_delta.min(0);
-            let most = fixed + possible.positive - certain.positive - observed.own_delta.max(0);
+            let fixed = certain.positive + certain.negative + observed.own_increment;
+            let least =
+                fixed + possible.negative - certain.negative - observed.own_increment.min(0);
+            let most = fixed + possible.positive - certain.positive - observed.own_increment.max(0);
             if observed.sum < least || observed.sum > most {
                 let text = format!("the sum told can only be {least} to {most}:");
                 finding.add_contradiction(text, [observed.record]);
             }
         }
         if self.only_increases {
-            self.observed_sums.retain(|observed| observed.own_delta > 0);
+            self.observed_sums.retain(|observed| observed.own_increment > 0);
             self.observed_sums.cold_sort_by_key(|observed| observed.sum);
             for pair in self.observed_sums.windows(2) {
                 if pair[0].sum == pair[1].sum {

@@ -6,38 +6,37 @@
 //!
 //! The tests are conservative: when in doubt, they say that the writes may explain the answer.
 
-use super::record::{Answer, Operation, Record, Status};
+use super::record::Operation::{self, Append, Compare, CompareAndSet, Delete, Get, Increment, Put};
+use super::record::{Answer, Record, Status};
 use super::specification::ExpectedResult;
 
-/// The appends, compare-and-sets and increments of unknown outcome that may still be applied to a key. Other writes are
-/// left out, because they would overwrite the effect of the write before them.
+/// A key's writes of unknown outcome that may still take effect and build on its previous value: appends,
+/// compare-and-sets and increments. Writes that simply overwrite the value are left out.
 #[derive(Debug, Default)]
-pub(super) struct DependentWrites<'a> {
+pub(super) struct UnknownReadModifyWrites<'a> {
     appended_values: Vec<&'a [u8]>,
     /// The values that the compare-and-sets write.
-    cas_values: Vec<&'a [u8]>,
+    values_written_by_cas: Vec<&'a [u8]>,
     has_increment: bool,
 }
 
-impl<'a> DependentWrites<'a> {
+impl<'a> UnknownReadModifyWrites<'a> {
     pub(super) fn new(operations: impl Iterator<Item = &'a Operation>) -> Self {
-        let mut dependent = Self::default();
+        let mut writes = Self::default();
         for operation in operations {
             match operation {
-                Operation::Append { value } => dependent.appended_values.push(value),
-                Operation::CompareAndSet { value, .. } => dependent.cas_values.push(value),
-                Operation::Increment { .. } => dependent.has_increment = true,
-                Operation::Get
-                | Operation::Put { .. }
-                | Operation::Delete
-                | Operation::Compare { .. } => {}
+                Append { value } => writes.appended_values.push(value),
+                CompareAndSet { value, .. } => writes.values_written_by_cas.push(value),
+                Increment { .. } => writes.has_increment = true,
+                Get | Put { .. } | Delete | Compare { .. } => {}
             }
         }
-        dependent
+        writes
     }
 
     const fn is_empty(&self) -> bool {
-        self.appended_values.is_empty() && self.cas_values.is_empty() && !self.has_increment
+        let Self { appended_values, values_written_by_cas, has_increment } = self;
+        appended_values.is_empty() && values_written_by_cas.is_empty() && !*has_increment
     }
 
     /// Whether a key with the value `held` could produce `answer`, directly or after writes of unknown outcome.
@@ -55,23 +54,22 @@ impl<'a> DependentWrites<'a> {
         match (&record.operation, answer.status) {
             // Appends, increments and compare-and-sets never delete the key.
             (_, Status::NotFound) => false,
-            (Operation::Get, _) => {
-                self.may_produce_value(answer.value.as_deref(), held, CHAINED_APPENDS_MAX)
+            (Get, _) => {
+                self.may_produce_value(answer.value.as_deref(), held, APPEND_BACKTRACK_DEPTH_MAX)
             }
-            (
-                Operation::CompareAndSet { expected, .. } | Operation::Compare { expected },
-                Status::Done,
-            ) => self.may_produce_value(expected.as_deref(), held, CHAINED_APPENDS_MAX),
+            (CompareAndSet { expected, .. } | Compare { expected }, Status::Done) => {
+                self.may_produce_value(expected.as_deref(), held, APPEND_BACKTRACK_DEPTH_MAX)
+            }
             // An increment needs a numeric value. A number has several spellings, but all of them end in a digit.
-            (Operation::Increment { .. }, Status::Done | Status::Overflow) => {
+            (Increment { .. }, Status::Done | Status::Overflow) => {
                 let ends = |text: &&[u8]| text.last().is_none_or(u8::is_ascii_digit);
-                let mut others = self.cas_values.iter().chain(&self.appended_values);
+                let mut others = self.values_written_by_cas.iter().chain(&self.appended_values);
                 self.may_be_a_number(held) && (self.has_increment || others.any(ends))
             }
-            (Operation::Append { value }, Status::Done) => {
+            (Append { value }, Status::Done) => {
                 let found = usize::try_from(answer.number).ok();
                 let found = found.and_then(|length| length.checked_sub(value.len()));
-                found.is_some_and(|found| self.may_produce_length(found, held))
+                found.is_some_and(|found| self.may_produce_value_of_length(found, held))
             }
             _ => true,
         }
@@ -85,34 +83,35 @@ impl<'a> DependentWrites<'a> {
         let Some(wanted) = wanted else { return false };
         let is_end = |tail: &&[u8]| {
             wanted.strip_suffix(*tail).is_some_and(|rest| {
-                // The key may have been absent before the first append. Empty appends change nothing else, so skip them.
+                // If nothing precedes this append, it may have created the key. Creating it is all that an empty append
+                // can do, so do not recurse on one.
                 rest.is_empty() && held.is_none()
                     || !tail.is_empty() && self.may_produce_value(Some(rest), held, depth - 1)
             })
         };
         self.has_increment && is_number_prefix(wanted) && self.may_be_a_number(held)
-            || self.cas_values.contains(&wanted)
+            || self.values_written_by_cas.contains(&wanted)
             || self.appended_values.iter().any(is_end)
     }
 
     /// Whether the value may be or become a number. Appending never makes a non-numeric value numeric.
     fn may_be_a_number(&self, held: Option<&[u8]>) -> bool {
         held.is_none_or(is_number_prefix)
-            || self.cas_values.iter().any(|value| is_number_prefix(value))
+            || self.values_written_by_cas.iter().any(|value| is_number_prefix(value))
     }
 
-    fn may_produce_length(&self, wanted: usize, held: Option<&[u8]>) -> bool {
+    fn may_produce_value_of_length(&self, wanted: usize, held: Option<&[u8]>) -> bool {
         let missing_bytes = wanted.checked_sub(held.unwrap_or_default().len());
         self.has_increment
-            || self.cas_values.iter().any(|value| value.len() <= wanted)
+            || self.values_written_by_cas.iter().any(|value| value.len() <= wanted)
             || missing_bytes.is_some_and(|missing_bytes| {
                 self.appended_values.iter().any(|tail| tail.len() <= missing_bytes)
             })
     }
 }
 
-/// The maximum number of appends traced back from an observed value. At this depth, the value counts as possible.
-const CHAINED_APPENDS_MAX: u32 = 6;
+/// How many appends the checker undoes, at most, to explain a value that was read. It then assumes the value is valid.
+const APPEND_BACKTRACK_DEPTH_MAX: u32 = 6;
 
 pub(super) fn answer_matches(record: &Record, answer: &Answer, held: Option<&[u8]>) -> bool {
     ExpectedResult::compute(&record.operation, held).matches(&record.operation, held, answer)
@@ -121,7 +120,7 @@ pub(super) fn answer_matches(record: &Record, answer: &Answer, held: Option<&[u8
 /// Whether the operation and its answer make the preceding writes irrelevant: it overwrites the value, or its answer
 /// reveals it. An append reveals only a length.
 pub(super) const fn masks_earlier_writes(operation: &Operation) -> bool {
-    !matches!(operation, Operation::Append { .. })
+    !matches!(operation, Append { .. })
 }
 
 fn is_number_prefix(value: &[u8]) -> bool {

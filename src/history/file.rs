@@ -44,7 +44,7 @@ pub enum HistoryError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// The ID of the clock that all timestamps refer to.
-    pub clock: String,
+    pub clock_id: String,
     /// The commands, as their clients observed them.
     pub records: Vec<Record>,
 }
@@ -173,8 +173,8 @@ impl History {
             if let Some(history) = &mut history {
                 history.records.push(parse_record(text).map_err(refuse)?);
             } else {
-                let clock = parse_header(text).map_err(refuse)?;
-                history = Some(Self { clock, records: Vec::new() });
+                let clock_id = parse_header(text).map_err(refuse)?;
+                history = Some(Self { clock_id, records: Vec::new() });
             }
         }
         let cause = BAD_HEADER_ERROR.to_owned();
@@ -186,8 +186,8 @@ impl History {
     /// # Errors
     /// If their clocks differ.
     pub fn merge(&mut self, other: Self) -> Result<(), HistoryError> {
-        if self.clock != other.clock {
-            return Err(HistoryError::ClockMismatch(self.clock.clone(), other.clock));
+        if self.clock_id != other.clock_id {
+            return Err(HistoryError::ClockMismatch(self.clock_id.clone(), other.clock_id));
         }
         let clients = self.records.iter().map(|record| record.client + 1).max().unwrap_or(0);
         self.records.extend(other.records.into_iter().map(|record| {
@@ -247,8 +247,8 @@ fn parse_record(text: &[u8]) -> Result<Record, String> {
         let text = error.to_string();
         text.split(" at line").next().unwrap_or_default().to_owned()
     })?;
-    let operation = line.take_operation()?;
-    let outcome = line.take_outcome(&operation)?;
+    let operation = line.decode_operation()?;
+    let outcome = line.parse_outcome(&operation)?;
     line.reject_unused_fields()?;
     if line.session == 0 && line.sequence != 0 {
         return Err("`sequence` without the `session` that it counts in".to_owned());
@@ -262,7 +262,7 @@ fn parse_record(text: &[u8]) -> Result<Record, String> {
 }
 
 impl JsonRecord<'_> {
-    fn take_operation(&mut self) -> Result<Operation, String> {
+    fn decode_operation(&mut self) -> Result<Operation, String> {
         let mut value = || {
             let value = self.value.take().ok_or_else(|| missing_field("value", self.op))?;
             decode_bytes("value", value)
@@ -291,7 +291,7 @@ impl JsonRecord<'_> {
         })
     }
 
-    fn take_outcome(&mut self, operation: &Operation) -> Result<Outcome, String> {
+    fn parse_outcome(&mut self, operation: &Operation) -> Result<Outcome, String> {
         let reason = |line: &mut Self| line.reason.take().unwrap_or_default().into_owned();
         let status = match self.outcome {
             "rejected" => return Ok(Outcome::Rejected { reason: reason(self) }),
@@ -413,7 +413,7 @@ mod tests {
             record.key.push(byte);
         }
         let history = History::read(encode_records(&records).as_slice()).expect("as written");
-        assert_eq!(history, History { clock: "virtual".to_owned(), records });
+        assert_eq!(history, History { clock_id: "virtual".to_owned(), records });
     }
 
     #[test]
@@ -495,8 +495,8 @@ mod tests {
             let (key, operation) = (b"k".to_vec(), Operation::Get);
             Begun { client, key, operation, invoked: Time(0) }.unanswered(Time(1))
         };
-        let one =
-            |clock: &str| History { clock: clock.to_owned(), records: vec![record(0), record(1)] };
+        let records = vec![record(0), record(1)];
+        let one = |clock: &str| History { clock_id: clock.to_owned(), records: records.clone() };
         let mut joined = one("a");
         joined.merge(one("a")).expect("one clock");
         let clients: Vec<u64> = joined.records.iter().map(|record| record.client).collect();

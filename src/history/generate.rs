@@ -21,7 +21,7 @@ pub struct HistoryParams {
     pub client_count: u64,
     /// The number of groups that the keys are spread over.
     pub group_count: u32,
-    /// The number of distinct values that puts write. Zero makes every value unique, like the appended tokens.
+    /// How many different values the generated puts choose from. With 0, every put writes a new one, as appends do.
     pub distinct_values: u32,
     /// The share of commands that are never answered, per thousand.
     pub unknown_per_mille: u32,
@@ -42,12 +42,12 @@ pub fn generate(params: &HistoryParams) -> Vec<Record> {
 
 enum ClientState {
     Idle,
-    Invoked(Command),
-    Executed(Command, Answer),
+    Invoked(InFlightCommand),
+    Executed(InFlightCommand, Answer),
 }
 
 #[derive(Clone)]
-struct Command {
+struct InFlightCommand {
     invocation: Begun,
     session: SessionId,
     sequence: Sequence,
@@ -60,11 +60,11 @@ struct Generator<'a> {
     store: Specification,
     clients: Vec<ClientState>,
     /// The last sequence number of each client.
-    sequences: Vec<u64>,
-    /// Each group's last assigned log position, and whether it went to a read.
-    last_positions: BTreeMap<GroupId, (Place, bool)>,
+    last_sequence_by_client: Vec<u64>,
+    /// For each group, the log position given to its latest command, and whether that command was a read.
+    last_log_position_by_group: BTreeMap<GroupId, (Place, bool)>,
     /// Unanswered commands that are still to be executed.
-    delayed_commands: Vec<Command>,
+    delayed_commands: Vec<InFlightCommand>,
     records: Vec<Record>,
 }
 
@@ -76,8 +76,8 @@ impl<'a> Generator<'a> {
             now: 0,
             store: Specification::default(),
             clients: (0..params.client_count).map(|_| ClientState::Idle).collect(),
-            sequences: (0..params.client_count).map(|_| 0).collect(),
-            last_positions: BTreeMap::new(),
+            last_sequence_by_client: (0..params.client_count).map(|_| 0).collect(),
+            last_log_position_by_group: BTreeMap::new(),
             delayed_commands: Vec::new(),
             records: Vec::new(),
         }
@@ -93,7 +93,7 @@ impl<'a> Generator<'a> {
         let at = self.random.usize(..self.clients.len());
         self.clients[at] = match std::mem::replace(&mut self.clients[at], ClientState::Idle) {
             ClientState::Idle => ClientState::Invoked(self.start_command(at)),
-            ClientState::Invoked(command) => self.advance_command(command),
+            ClientState::Invoked(command) => self.decide_command_outcome(command),
             ClientState::Executed(command, answer) => {
                 self.complete_command(command, Outcome::Applied(answer));
                 ClientState::Idle
@@ -113,9 +113,9 @@ impl<'a> Generator<'a> {
         self.records
     }
 
-    fn start_command(&mut self, client: usize) -> Command {
-        self.sequences[client] += 1;
-        let sequence = self.sequences[client];
+    fn start_command(&mut self, client: usize) -> InFlightCommand {
+        self.last_sequence_by_client[client] += 1;
+        let sequence = self.last_sequence_by_client[client];
         let key = self.random.u64(..self.params.key_count);
         let operation = self.random_operation(key, client, sequence);
         let is_read = operation.is_read();
@@ -123,7 +123,8 @@ impl<'a> Generator<'a> {
         let invocation =
             Begun { client, key: format!("key-{key}").into(), operation, invoked: Time(self.now) };
         let session = SessionId(if is_read { 0 } else { client + 1 });
-        Command { invocation, session, sequence: Sequence(if is_read { 0 } else { sequence }) }
+        let sequence = Sequence(if is_read { 0 } else { sequence });
+        InFlightCommand { invocation, session, sequence }
     }
 
     fn random_operation(&mut self, key: u64, client: usize, sequence: u64) -> Operation {
@@ -137,7 +138,7 @@ impl<'a> Generator<'a> {
             (_, 7) => Operation::Delete,
             (_, 8) => Operation::Increment { delta: self.random.i64(-3..4) },
             _ => {
-                let held = self.store.keys.get(format!("key-{key}").as_bytes()).cloned();
+                let held = self.store.values_by_key.get(format!("key-{key}").as_bytes()).cloned();
                 let expected = if self.random.u32(..4) == 0 { None } else { held };
                 if self.random.bool() {
                     return Operation::Compare { expected };
@@ -155,7 +156,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Decides the fate of a started command: usually executed, sometimes rejected or left unanswered.
-    fn advance_command(&mut self, command: Command) -> ClientState {
+    fn decide_command_outcome(&mut self, command: InFlightCommand) -> ClientState {
         let chance = self.random.u32(..1_000);
         let HistoryParams { unknown_per_mille, rejected_per_mille, .. } = *self.params;
         if chance < unknown_per_mille {
@@ -176,18 +177,18 @@ impl<'a> Generator<'a> {
         ClientState::Idle
     }
 
-    fn execute(&mut self, command: &Command) -> Answer {
+    fn execute(&mut self, command: &InFlightCommand) -> Answer {
         let Begun { key, operation, .. } = &command.invocation;
         let group = GroupId(1 + crc32c::crc32c(key) % self.params.group_count);
-        let place = self.next_position(group, operation.is_read());
+        let place = self.next_log_position(group, operation.is_read());
         let (status, number, value) = self.store.execute(key, operation);
         Answer { status, number, value, place }
     }
 
     /// Assigns a command the next position in its group's log. A read sees all writes of the current log entry, so the
     /// next write starts a new entry.
-    fn next_position(&mut self, group: GroupId, is_read: bool) -> Place {
-        let (last, was_read) = self.last_positions.entry(group).or_default();
+    fn next_log_position(&mut self, group: GroupId, is_read: bool) -> Place {
+        let (last, was_read) = self.last_log_position_by_group.entry(group).or_default();
         *last = match is_read {
             true => Place { group, position: 0, ..*last },
             false if last.index.0 > 0 && !*was_read && self.random.bool() => {
@@ -199,8 +200,9 @@ impl<'a> Generator<'a> {
         *last
     }
 
-    fn complete_command(&mut self, command: Command, outcome: Outcome) {
-        let Command { invocation, session, sequence } = command;
-        self.records.push(invocation.ended(session, sequence, Time(self.now), outcome));
+    fn complete_command(&mut self, command: InFlightCommand, outcome: Outcome) {
+        let InFlightCommand { invocation, session, sequence } = command;
+        let record = invocation.ended(session, sequence, Time(self.now), outcome);
+        self.records.push(record);
     }
 }

@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | [`check_order`] | nothing | values, and answers whose places are not known: it counts them |
 //! | [`check_replay`] | places | answers amid many open writes, and keys that changed their group or whose places are not known: it counts them |
-//! | [`check_search`] | nothing | keys at which it gives up: that is failure |
+//! | [`search_for_linearization`] | nothing | keys at which it gives up: that is failure |
 //! | [`check_appends`], [`check_counters`] | nothing | other keys |
 //!
 //! A write of *unknown* outcome stays *open* forever: it may have happened at any time after it began, once, or never.
@@ -53,7 +53,7 @@ pub use keys::RecordsByKey;
 pub use order::check_order;
 pub use record::{Answer, Begun, Operation, Outcome, Place, Record, Status};
 pub use replay::check_replay;
-pub use search::{SEARCH_STEPS_MAX, check_search};
+pub use search::{SEARCH_STEPS_MAX, search_for_linearization};
 pub use specification::{ExpectedResult, KeyEffect, Specification};
 
 /// A function that checks one property of a history.
@@ -63,7 +63,7 @@ pub type CheckFn = fn(&RecordsByKey<'_>) -> CheckReport;
 pub const CHECKS: [CheckFn; 5] = [
     check_order,
     check_replay,
-    |keys| check_search(keys, SEARCH_STEPS_MAX),
+    |keys| search_for_linearization(keys, SEARCH_STEPS_MAX),
     check_appends,
     check_counters,
 ];

@@ -25,32 +25,33 @@ use super::record::{Place, Record};
 
 /// A command's sort key within its group: the log index, then the position in the entry. Unlogged reads sort last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LogRank {
+pub(super) struct LogOrderKey {
     index: u64,
-    position: u64,
+    position_in_entry: u64,
 }
 
-/// The position of an unlogged read, after all commands of its entry.
+/// The position given to a read that bypassed the log. It sorts after all commands of the log entry that it saw.
 const UNLOGGED_READ_POSITION: u64 = u64::MAX;
 
-impl LogRank {
+impl LogOrderKey {
     pub(super) fn new(record: &Record, place: Place) -> Self {
         let is_beside_log = record.operation.is_read() && record.session.0 == 0;
-        let position =
+        let position_in_entry =
             if is_beside_log { UNLOGGED_READ_POSITION } else { u64::from(place.position) };
-        Self { index: place.index.0, position }
+        Self { index: place.index.0, position_in_entry }
     }
 
     /// Whether no other command can be ordered between `self` and `next`.
     pub(super) fn is_adjacent_to(self, next: Self) -> bool {
-        self.index == next.index && next.position.saturating_sub(self.position) <= 1
+        self.index == next.index
+            && next.position_in_entry.saturating_sub(self.position_in_entry) <= 1
     }
 }
 
 /// Checks that the log positions of all answers are unique and consistent with real time.
 pub fn check_order(keys: &RecordsByKey<'_>) -> CheckReport {
     let mut finding = CheckReport::new("order");
-    let mut groups: Vec<(GroupId, Vec<RankedCommand<'_>>)> = Vec::new();
+    let mut groups: Vec<(GroupId, Vec<CommandWithSortKeys<'_>>)> = Vec::new();
     let mut position_of: Map<GroupId, usize> = Map::default();
     for (_, records) in keys.iter() {
         for &record in records {
@@ -65,7 +66,7 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> CheckReport {
                 groups.push((group, Vec::new()));
                 groups.len() - 1
             });
-            groups[position].1.push(RankedCommand::new(record, answer.place));
+            groups[position].1.push(CommandWithSortKeys::new(record, answer.place));
         }
     }
     groups.cold_sort_by_key(|&(group, _)| group);
@@ -79,33 +80,35 @@ pub fn check_order(keys: &RecordsByKey<'_>) -> CheckReport {
 
 /// An answered command with copies of its sort keys, which avoid cache misses on the record.
 #[derive(Clone, Copy)]
-struct RankedCommand<'a> {
-    rank: LogRank,
+struct CommandWithSortKeys<'a> {
+    order_key: LogOrderKey,
     invoked_at: Time,
-    end: Time,
+    completed_at: Time,
     record: &'a Record,
 }
 
-impl<'a> RankedCommand<'a> {
+impl<'a> CommandWithSortKeys<'a> {
     fn new(record: &'a Record, place: Place) -> Self {
-        let Record { invoked, completed, .. } = *record;
-        Self { rank: LogRank::new(record, place), invoked_at: invoked, end: completed, record }
+        let order_key = LogOrderKey::new(record, place);
+        Self { order_key, invoked_at: record.invoked, completed_at: record.completed, record }
     }
 }
 
-fn check_unique_positions(commands: &mut [RankedCommand<'_>], finding: &mut CheckReport) {
-    commands.cold_sort_by_key(|command| (command.rank, command.invoked_at));
+fn check_unique_positions(commands: &mut [CommandWithSortKeys<'_>], finding: &mut CheckReport) {
+    commands.cold_sort_by_key(|command| (command.order_key, command.invoked_at));
     for pair in commands.windows(2) {
-        if pair[0].rank == pair[1].rank && pair[0].rank.position != UNLOGGED_READ_POSITION {
+        if pair[0].order_key == pair[1].order_key
+            && pair[0].order_key.position_in_entry != UNLOGGED_READ_POSITION
+        {
             finding.add_contradiction("two writes in one place:", [pair[0].record, pair[1].record]);
         }
     }
 }
 
-fn check_unique_sequences(commands: &[RankedCommand<'_>], finding: &mut CheckReport) {
+fn check_unique_sequences(commands: &[CommandWithSortKeys<'_>], finding: &mut CheckReport) {
     let in_session = commands.iter().filter(|command| command.record.session.0 != 0);
     let mut identities: Vec<(SessionId, Sequence, Time, &Record)> = in_session
-        .map(|&RankedCommand { invoked_at, record, .. }| {
+        .map(|&CommandWithSortKeys { invoked_at, record, .. }| {
             (record.session, record.sequence, invoked_at, record)
         })
         .collect();
@@ -119,21 +122,21 @@ fn check_unique_sequences(commands: &[RankedCommand<'_>], finding: &mut CheckRep
     }
 }
 
-fn check_real_time_order(commands: &mut [RankedCommand<'_>], finding: &mut CheckReport) {
+fn check_real_time_order(commands: &mut [CommandWithSortKeys<'_>], finding: &mut CheckReport) {
     let mut ended = commands.to_vec();
-    ended.cold_sort_by_key(|command| (command.end, command.rank));
-    commands.cold_sort_by_key(|command| (command.invoked_at, command.rank));
+    ended.cold_sort_by_key(|command| (command.completed_at, command.order_key));
+    commands.cold_sort_by_key(|command| (command.invoked_at, command.order_key));
     let mut ended = ended.into_iter().peekable();
-    // Among the commands completed so far, track the one that is last in the order being checked.
-    let mut latest: Option<RankedCommand<'_>> = None;
+    // Of the commands that ended before the current one began, track the one that sorts last.
+    let mut latest: Option<CommandWithSortKeys<'_>> = None;
     for begun in commands.iter() {
-        while let Some(over) = ended.next_if(|over| over.end < begun.invoked_at) {
-            if latest.is_none_or(|latest| latest.rank < over.rank) {
+        while let Some(over) = ended.next_if(|over| over.completed_at < begun.invoked_at) {
+            if latest.is_none_or(|latest| latest.order_key < over.order_key) {
                 latest = Some(over);
             }
         }
         if let Some(latest) = latest
-            && latest.rank > begun.rank
+            && latest.order_key > begun.order_key
         {
             let text = "the first was over before the second began, yet stands behind it:";
             finding.add_contradiction(text, [latest.record, begun.record]);

@@ -7,15 +7,18 @@
 use sunstar_base::Time;
 
 use super::prefix_constraint::PrefixConstraint;
-use super::record::{Answer, Operation, Record, Status};
+use super::record::Operation::{self, Append, Compare, CompareAndSet, Delete, Get, Increment, Put};
+use super::record::{Answer, Record, Status};
 use super::specification::ExpectedResult;
-use super::unknown_writes::{ExecutedWriteCounts, UnknownWrites, dominates, is_blind_write};
+use super::unknown_writes::{
+    ExecutedWriteCounts, UnknownWrites, is_blind_write, uses_no_more_writes,
+};
 
 /// One possible state of a key: its value, and the writes of unknown outcome used to reach it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KeyState {
     pub(super) value: Option<Vec<u8>>,
-    counts: ExecutedWriteCounts,
+    write_counts: ExecutedWriteCounts,
 }
 
 #[derive(Clone, Debug)]
@@ -27,7 +30,7 @@ pub(super) enum PossibleStates {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AnswerCheck {
+pub(super) enum AnswerConsistency {
     /// The command's reply is consistent with at least one possible state of the key.
     Consistent,
     /// No possible state matches the answer.
@@ -45,11 +48,11 @@ const EXPLORED_STATES_MAX: usize = 4_000;
 impl PossibleStates {
     /// Returns the initial state, in which the key is absent.
     pub(super) fn new(unknown: &UnknownWrites<'_>) -> Self {
-        Self::Known(vec![KeyState { value: None, counts: unknown.none_executed() }])
+        Self::Known(vec![KeyState { value: None, write_counts: unknown.zero_executed_counts() }])
     }
 
-    /// Checks the next answer, and updates the states. Only writes of unknown outcome invoked by `until` can precede
-    /// it. `None` means that no command fits between this one and the previous one.
+    /// Checks a command's reply against the key's possible states, and updates them. Unanswered writes sent by the time
+    /// `until` may have run just before this command. With `None`, nothing can have run since the previous one.
     pub(super) fn step(
         &mut self,
         unknown: &UnknownWrites<'_>,
@@ -57,12 +60,13 @@ impl PossibleStates {
         until: Option<Time>,
         record: &Record,
         answer: &Answer,
-    ) -> AnswerCheck {
+    ) -> AnswerConsistency {
         let Self::Known(states) = self else {
             if let Some(value) = implied_value(&record.operation, answer) {
-                *self = Self::Known(vec![KeyState { value, counts: unknown.none_executed() }]);
+                let write_counts = unknown.zero_executed_counts();
+                *self = Self::Known(vec![KeyState { value, write_counts }]);
             }
-            return AnswerCheck::Undecided;
+            return AnswerConsistency::Undecided;
         };
         let next = match until.filter(|_| !unknown.is_empty()) {
             None => Some(matching_states(states, record, answer)),
@@ -73,10 +77,10 @@ impl PossibleStates {
             return self.step(unknown, prefix, until, record, answer);
         };
         if next.is_empty() {
-            return AnswerCheck::Contradicts;
+            return AnswerConsistency::Contradicts;
         }
         *states = next;
-        AnswerCheck::Consistent
+        AnswerConsistency::Consistent
     }
 }
 
@@ -116,12 +120,13 @@ impl KeyState {
         }
         let mut state = self.clone();
         change.apply(&mut state.value);
-        state.counts[class] += 1;
+        state.write_counts[class] += 1;
         Some(state)
     }
 }
 
-/// Returns the states that match the answer, directly or after writes of unknown outcome. `None` if too many.
+/// Returns the key's possible states that explain `answer`, if any writes of unknown outcome may have run first.
+/// Returns `None` if there are too many states to track.
 fn explore_states(
     states: &[KeyState],
     unknown: &UnknownWrites<'_>,
@@ -131,7 +136,7 @@ fn explore_states(
     answer: &Answer,
 ) -> Option<Vec<KeyState>> {
     let is_determined = implied_value(&record.operation, answer).is_some();
-    let target = ValueConstraint::for_answer(record, answer, unknown);
+    let target = ValueConstraint::implied_by_answer(record, answer, unknown);
     let mut next = Vec::new();
     let mut budget = EXPLORED_STATES_MAX;
     // This stack holds the states to explore, each with whether it is one of the initial `states`.
@@ -148,9 +153,9 @@ fn explore_states(
             // The reply determines the key's value, so there is no need to try more writes of unknown outcome.
             continue;
         }
-        for (class, operation) in unknown.available_classes(&state.counts, until) {
+        for (class, operation) in unknown.distinct_candidate_writes(&state.write_counts, until) {
             if !is_first && is_blind_write(operation) {
-                // Skip an unconditional overwrite, because it would hide the preceding write of unknown outcome.
+                // A blind overwrite erases the writes tried before it, so it only needs to be tried as the first write.
                 continue;
             }
             if let Some(further) = state.after_write(class, operation)
@@ -174,15 +179,19 @@ enum ValueConstraint<'a> {
 }
 
 impl<'a> ValueConstraint<'a> {
-    fn for_answer(record: &'a Record, answer: &'a Answer, unknown: &UnknownWrites<'_>) -> Self {
+    fn implied_by_answer(
+        record: &'a Record,
+        answer: &'a Answer,
+        unknown: &UnknownWrites<'_>,
+    ) -> Self {
         if unknown.has_read_modify_write() || answer.status != Status::Done {
             return Self::Any;
         }
         match &record.operation {
-            Operation::Get => answer.value.as_deref().map_or(Self::Any, Self::Value),
-            Operation::CompareAndSet { expected: Some(expected), .. }
-            | Operation::Compare { expected: Some(expected) } => Self::Value(expected),
-            Operation::Append { value } => {
+            Get => answer.value.as_deref().map_or(Self::Any, Self::Value),
+            CompareAndSet { expected: Some(expected), .. }
+            | Compare { expected: Some(expected) } => Self::Value(expected),
+            Append { value } => {
                 let length = usize::try_from(answer.number).unwrap_or(0);
                 Self::Length(length.saturating_sub(value.len()))
             }
@@ -205,16 +214,11 @@ impl<'a> ValueConstraint<'a> {
 #[expect(clippy::option_option, reason = "an absent key is known too")]
 fn implied_value(operation: &Operation, answer: &Answer) -> Option<Option<Vec<u8>>> {
     match (operation, answer.status) {
-        (Operation::Get, Status::Done) => Some(answer.value.clone()),
-        (Operation::Compare { expected }, Status::Done) => Some(expected.clone()),
-        (Operation::Get | Operation::Delete, Status::NotFound)
-        | (Operation::Delete, Status::Done) => Some(None),
-        (Operation::Put { value } | Operation::CompareAndSet { value, .. }, Status::Done) => {
-            Some(Some(value.clone()))
-        }
-        (Operation::Increment { .. }, Status::Done) => {
-            Some(Some(answer.number.to_string().into_bytes()))
-        }
+        (Get, Status::Done) => Some(answer.value.clone()),
+        (Compare { expected }, Status::Done) => Some(expected.clone()),
+        (Get | Delete, Status::NotFound) | (Delete, Status::Done) => Some(None),
+        (Put { value } | CompareAndSet { value, .. }, Status::Done) => Some(Some(value.clone())),
+        (Increment { .. }, Status::Done) => Some(Some(answer.number.to_string().into_bytes())),
         _ => None,
     }
 }
@@ -228,8 +232,8 @@ fn remove_dominated(mut states: Vec<KeyState>) -> Vec<KeyState> {
     states.dedup();
     let mut kept: Vec<KeyState> = Vec::new();
     for state in states {
-        let rivals = kept.iter().rev().take_while(|other| other.value == state.value);
-        if !rivals.into_iter().any(|other| dominates(&other.counts, &state.counts)) {
+        let mut rivals = kept.iter().rev().take_while(|other| other.value == state.value);
+        if !rivals.any(|other| uses_no_more_writes(&other.write_counts, &state.write_counts)) {
             kept.push(state);
         }
     }

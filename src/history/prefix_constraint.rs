@@ -26,7 +26,8 @@ impl<'a> PrefixConstraint<'a> {
         Self { longest_read: values.max_by_key(|value| value.len()) }
     }
 
-    /// Whether the append-only key can ever have had the value `held`, judging by the longest value read from it.
+    /// Whether an append-only key can have had the value `held`: it must be a prefix of the longest value that any
+    /// client read from the key, or extend that value.
     pub(super) fn allows_value(self, held: Option<&[u8]>) -> bool {
         let (Some(longest), Some(held)) = (self.longest_read, held) else { return true };
         let common = longest.len().min(held.len());

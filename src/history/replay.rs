@@ -24,8 +24,8 @@ use sunstar_base::collections::ColdSort;
 
 use super::check_report::{CheckReport, format_value};
 use super::keys::RecordsByKey;
-use super::order::LogRank;
-use super::possible_states::{AnswerCheck, PossibleStates};
+use super::order::LogOrderKey;
+use super::possible_states::{AnswerConsistency, PossibleStates};
 use super::prefix_constraint::PrefixConstraint;
 use super::record::{Answer, Record};
 use super::specification::ExpectedResult;
@@ -41,7 +41,7 @@ pub fn check_replay(keys: &RecordsByKey<'_>) -> CheckReport {
 }
 
 fn replay_key(records: &[&Record], finding: &mut CheckReport) {
-    let answered = sorted_by_rank(records);
+    let answered = sorted_by_log_position(records);
     let mut places = answered.iter().map(|answered| answered.answer.place);
     if let Some(first) = places.next()
         && (!first.is_known() || places.any(|place| place.group != first.group))
@@ -55,11 +55,11 @@ fn replay_key(records: &[&Record], finding: &mut CheckReport) {
     let mut states = PossibleStates::new(&unknown);
     let mut last: Option<&AnsweredCommand<'_>> = None;
     for (this, until) in answered.iter().zip(earliest_end) {
-        let is_next = last.is_some_and(|last| last.rank.is_adjacent_to(this.rank));
+        let is_next = last.is_some_and(|last| last.order_key.is_adjacent_to(this.order_key));
         match states.step(&unknown, prefix, (!is_next).then_some(until), this.record, this.answer) {
-            AnswerCheck::Consistent => finding.checked += 1,
-            AnswerCheck::Undecided => finding.undecided_answers += 1,
-            AnswerCheck::Contradicts => {
+            AnswerConsistency::Consistent => finding.checked += 1,
+            AnswerConsistency::Undecided => finding.undecided_answers += 1,
+            AnswerConsistency::Contradicts => {
                 let text = explain_contradiction(&states, unknown.count(), this);
                 let last = last.map(|last| last.record);
                 finding.add_contradiction(text, last.into_iter().chain([this.record]));
@@ -71,18 +71,19 @@ fn replay_key(records: &[&Record], finding: &mut CheckReport) {
 }
 
 struct AnsweredCommand<'a> {
-    rank: LogRank,
+    order_key: LogOrderKey,
     record: &'a Record,
     answer: &'a Answer,
 }
 
-fn sorted_by_rank<'a>(records: &[&'a Record]) -> Vec<AnsweredCommand<'a>> {
+fn sorted_by_log_position<'a>(records: &[&'a Record]) -> Vec<AnsweredCommand<'a>> {
     let answered = |&record: &&'a Record| {
         let answer = record.answer()?;
-        Some(AnsweredCommand { rank: LogRank::new(record, answer.place), record, answer })
+        let order_key = LogOrderKey::new(record, answer.place);
+        Some(AnsweredCommand { order_key, record, answer })
     };
     let mut answered: Vec<AnsweredCommand<'_>> = records.iter().filter_map(answered).collect();
-    answered.cold_sort_by_key(|answered| answered.rank);
+    answered.cold_sort_by_key(|answered| answered.order_key);
     answered
 }
 

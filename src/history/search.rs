@@ -24,21 +24,23 @@ use sunstar_base::Time;
 use sunstar_base::collections::{ColdSort, Map};
 
 use super::check_report::{CheckReport, format_value};
-use super::dependent_writes::{DependentWrites, answer_matches, masks_earlier_writes};
+use super::dependent_writes::{UnknownReadModifyWrites, answer_matches, masks_earlier_writes};
 use super::keys::RecordsByKey;
 use super::prefix_constraint::PrefixConstraint;
 use super::record::{Answer, Operation, Record, Status};
 use super::specification::{ExpectedResult, KeyEffect};
-use super::unknown_writes::{ExecutedWriteCounts, UnknownWrites, dominates, is_blind_write};
+use super::unknown_writes::{
+    ExecutedWriteCounts, UnknownWrites, is_blind_write, uses_no_more_writes,
+};
 
 /// Steps of the search for one key before it gives up.
 pub const SEARCH_STEPS_MAX: u64 = 5_000_000;
 
 /// Searches for a linearization of every key, with at most `steps_max` steps per key.
-pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> CheckReport {
+pub fn search_for_linearization(keys: &RecordsByKey<'_>, steps_max: u64) -> CheckReport {
     let mut finding = CheckReport::new("search");
     for (key, records) in keys.iter() {
-        let mut search = Search::new(records, steps_max);
+        let mut search = LinearizationSearch::new(records, steps_max);
         match search.run() {
             SearchResult::Linearizable => finding.checked += search.answered_commands.len() as u64,
             SearchResult::StepLimitReached => {
@@ -46,7 +48,7 @@ pub fn check_search(keys: &RecordsByKey<'_>, steps_max: u64) -> CheckReport {
                 finding.unfinished_keys.push(key.to_vec());
             }
             SearchResult::NotLinearizable => {
-                let (text, records) = search.dead_end.explain(&search);
+                let (text, records) = search.deepest_dead_end.explain(&search);
                 finding.add_contradiction(text, records);
             }
         }
@@ -64,7 +66,7 @@ enum SearchResult {
 /// A candidate for the next command in the linearization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CandidateCommand {
-    /// An answered command, by its index in `Search::answered_commands`.
+    /// An answered command, by its index in `LinearizationSearch::answered_commands`.
     Answered(usize),
     /// A write of unknown outcome, by the index of its set of identical writes.
     UnknownWrite(usize),
@@ -80,7 +82,7 @@ struct SearchFrame {
 
 type ValueId = usize;
 
-struct Search<'a> {
+struct LinearizationSearch<'a> {
     /// The answered commands, by the time they began.
     answered_commands: Vec<&'a Record>,
     unknown_writes: UnknownWrites<'a>,
@@ -91,20 +93,20 @@ struct Search<'a> {
     linearized_hash: u128,
     /// A random hash for each command that got a reply, from which `linearized_hash` is computed.
     command_hashes: Vec<u128>,
-    /// How many writes of unknown outcome are linearized, for each set of identical writes.
+    /// For each set of identical writes with unknown outcome: how many the order being tried assumes to have run.
     used_write_counts: ExecutedWriteCounts,
-    current_value: ValueId,
-    values: ValueInterner,
+    key_value_id: ValueId,
+    value_interner: ValueInterner,
     stack: Vec<SearchFrame>,
     /// The search states already explored, keyed by the hash of the linearized commands and the key's value. Each lists
     /// the writes of unknown outcome used to reach it.
     visited: Map<(u128, ValueId), Vec<ExecutedWriteCounts>>,
     /// The longest partial linearization so far that could not be extended, kept for the error report.
-    dead_end: DeepestDeadEnd,
+    deepest_dead_end: DeepestDeadEnd,
     steps_left: u64,
 }
 
-impl<'a> Search<'a> {
+impl<'a> LinearizationSearch<'a> {
     fn new(records: &[&'a Record], steps_max: u64) -> Self {
         let mut answered_commands: Vec<&Record> =
             records.iter().copied().filter(|record| record.answer().is_some()).collect();
@@ -115,12 +117,12 @@ impl<'a> Search<'a> {
             unlinearized: UnlinearizedList::new(answered_commands.len()),
             linearized_hash: 0,
             command_hashes: answered_commands.iter().map(|_| random.u128(..)).collect(),
-            used_write_counts: unknown_writes.none_executed(),
-            current_value: ValueInterner::ABSENT,
-            values: ValueInterner::new(),
+            used_write_counts: unknown_writes.zero_executed_counts(),
+            key_value_id: ValueInterner::ABSENT,
+            value_interner: ValueInterner::new(),
             stack: Vec::new(),
             visited: Map::default(),
-            dead_end: DeepestDeadEnd::default(),
+            deepest_dead_end: DeepestDeadEnd::default(),
             steps_left: steps_max,
             prefix_constraint: PrefixConstraint::from_records(records),
             answered_commands,
@@ -147,9 +149,9 @@ impl<'a> Search<'a> {
         SearchResult::Linearizable
     }
 
-    /// Returns the commands that can be linearized next, best last. Empty if this state was already explored.
+    /// Returns the commands that may be linearized next, the most promising last; none if the state was seen before.
     fn candidates(&mut self) -> Vec<CandidateCommand> {
-        let held = self.values.get(self.current_value);
+        let held = self.value_interner.get(self.key_value_id);
         let mut picks = Vec::new();
         // Collect the commands that could be next, but may need writes of unknown outcome before them.
         let mut unexplained: Vec<&Record> = Vec::new();
@@ -187,20 +189,21 @@ impl<'a> Search<'a> {
         if picks.len() > 1 && !wanted.is_empty() {
             let leads_there = |pick: &CandidateCommand| {
                 let change = ExpectedResult::compute(self.operation(*pick), held).change;
-                wanted.iter().any(|wanted| yields_prefix(&change, held, wanted))
+                wanted.iter().any(|wanted| write_yields_value_prefix(&change, held, wanted))
             };
             picks.sort_by_cached_key(leads_there);
         }
         if picks.is_empty() {
             let linearized = self.answered_commands.len() - self.unlinearized.count;
-            self.dead_end.update(linearized, self.current_value, &self.stack);
+            self.deepest_dead_end.record_if_deeper(linearized, self.key_value_id, &self.stack);
         } else if (picks.len() > 1 || !self.unknown_writes.is_empty()) && self.check_visited() {
             picks.clear();
         }
         picks
     }
 
-    /// Prepends to `picks`, to be tried last, the writes of unknown outcome that may explain an `unexplained` reply.
+    /// Adds the writes with an unknown outcome that, if they took effect, could explain a reply in `unexplained`. They
+    /// go to the front of `picks`, so that the search tries them last.
     fn add_unknown_writes(
         &self,
         picks: &mut Vec<CandidateCommand>,
@@ -210,14 +213,12 @@ impl<'a> Search<'a> {
         if self.unknown_writes.is_empty() || unexplained.is_empty() {
             return;
         }
-        let held = self.values.get(self.current_value);
+        let held = self.value_interner.get(self.key_value_id);
         let after_open = self.value_before_unknown_writes().is_some();
-        let dependent = DependentWrites::new(
-            self.unknown_writes.available_classes(&self.used_write_counts, until).map(|(_, it)| it),
-        );
-        for (class, operation) in
-            self.unknown_writes.available_classes(&self.used_write_counts, until)
-        {
+        let candidates =
+            || self.unknown_writes.distinct_candidate_writes(&self.used_write_counts, until);
+        let dependent = UnknownReadModifyWrites::new(candidates().map(|(_, it)| it));
+        for (class, operation) in candidates() {
             let change = ExpectedResult::compute(operation, held).change;
             if after_open && is_blind_write(operation) || !change.alters_value(held) {
                 continue;
@@ -233,19 +234,19 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns the key's value before the writes of unknown outcome on top of the stack, if there are any.
+    /// If the last linearized commands are writes of unknown outcome, returns the value that the key had before them.
     #[expect(clippy::option_option, reason = "an absent key is a state too")]
     fn value_before_unknown_writes(&self) -> Option<Option<&[u8]>> {
         let newest = self.stack.iter().rev();
         let unknown =
             newest.take_while(|it| matches!(it.chosen_command, CandidateCommand::UnknownWrite(_)));
-        unknown.last().map(|first| self.values.get(first.previous_value))
+        unknown.last().map(|first| self.value_interner.get(first.previous_value))
     }
 
-    /// Whether the search has reached this state before, using no more unknown writes. Records the state if not.
+    /// Whether the search was in this state before, with no more unknown-outcome writes used up. If not, records it.
     fn check_visited(&mut self) -> bool {
-        let seen = self.visited.entry((self.linearized_hash, self.current_value)).or_default();
-        if seen.iter().any(|used| dominates(used, &self.used_write_counts)) {
+        let seen = self.visited.entry((self.linearized_hash, self.key_value_id)).or_default();
+        if seen.iter().any(|used| uses_no_more_writes(used, &self.used_write_counts)) {
             return true;
         }
         seen.push(self.used_write_counts.clone());
@@ -260,7 +261,7 @@ impl<'a> Search<'a> {
     }
 
     fn linearize(&mut self, chosen_command: CandidateCommand, alternatives: Vec<CandidateCommand>) {
-        let previous_value = self.current_value;
+        let previous_value = self.key_value_id;
         match chosen_command {
             CandidateCommand::Answered(at) => {
                 self.unlinearized.remove(at);
@@ -268,7 +269,8 @@ impl<'a> Search<'a> {
             }
             CandidateCommand::UnknownWrite(class) => self.used_write_counts[class] += 1,
         }
-        self.current_value = self.values.apply(previous_value, self.operation(chosen_command));
+        let operation = self.operation(chosen_command);
+        self.key_value_id = self.value_interner.value_after_operation(previous_value, operation);
         self.stack.push(SearchFrame { chosen_command, previous_value, alternatives });
     }
 
@@ -284,7 +286,7 @@ impl<'a> Search<'a> {
                 }
                 CandidateCommand::UnknownWrite(class) => self.used_write_counts[class] -= 1,
             }
-            self.current_value = previous_value;
+            self.key_value_id = previous_value;
             if let Some(other) = alternatives.pop() {
                 self.linearize(other, alternatives);
                 return true;
@@ -299,11 +301,11 @@ fn answer_of(record: &Record) -> &Answer {
 }
 
 /// Whether applying `change` to a key with the value `held` yields a prefix of the value `wanted`.
-fn yields_prefix(change: &KeyEffect<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
+fn write_yields_value_prefix(change: &KeyEffect<'_>, held: Option<&[u8]>, wanted: &[u8]) -> bool {
     match change {
         KeyEffect::Keep | KeyEffect::Remove => false,
         KeyEffect::Set(value) => wanted.starts_with(value),
-        KeyEffect::Extend(tail) => {
+        KeyEffect::Append(tail) => {
             let rest = wanted.strip_prefix(held.unwrap_or_default());
             rest.is_some_and(|rest| rest.starts_with(tail))
         }
@@ -369,7 +371,7 @@ impl ValueInterner {
     }
 
     /// Returns the value that results from applying `operation` to `before`.
-    fn apply(&mut self, before: ValueId, operation: &Operation) -> ValueId {
+    fn value_after_operation(&mut self, before: ValueId, operation: &Operation) -> ValueId {
         let held = self.by_id[before].clone();
         let change = ExpectedResult::compute(operation, held.as_deref()).change;
         if !change.alters_value(held.as_deref()) {
@@ -400,7 +402,7 @@ struct DeepestDeadEnd {
 }
 
 impl DeepestDeadEnd {
-    fn update(&mut self, depth: usize, value: ValueId, stack: &[SearchFrame]) {
+    fn record_if_deeper(&mut self, depth: usize, value: ValueId, stack: &[SearchFrame]) {
         if self.linearized_count.is_none_or(|deepest| depth > deepest) {
             let linearized = stack.iter().map(|choice| choice.chosen_command).collect();
             *self = Self { linearized_count: Some(depth), value, linearized };
@@ -408,7 +410,7 @@ impl DeepestDeadEnd {
     }
 
     /// Describes where the search got stuck. Also returns the last linearized command and those that cannot follow it.
-    fn explain<'a>(&self, search: &Search<'a>) -> (String, Vec<&'a Record>) {
+    fn explain<'a>(&self, search: &LinearizationSearch<'a>) -> (String, Vec<&'a Record>) {
         let mut undone = UnlinearizedList::new(search.answered_commands.len());
         let mut last = None;
         for pick in &self.linearized {
@@ -434,7 +436,7 @@ impl DeepestDeadEnd {
              after the first below can come next:",
             self.linearized_count.unwrap_or_default(),
             search.answered_commands.len(),
-            format_value(search.values.get(self.value)),
+            format_value(search.value_interner.get(self.value)),
         );
         (text, records)
     }

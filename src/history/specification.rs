@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use sunstar_base::limits::VALUE_MAX;
 
-use super::record::{Answer, Operation, Status};
+use super::record::Operation::{self, Append, Compare, CompareAndSet, Delete, Get, Increment, Put};
+use super::record::{Answer, Status};
 
 /// The specified result and effect of a command on a given value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,46 +31,45 @@ pub enum KeyEffect<'a> {
     /// The key is set to this value.
     Set(Cow<'a, [u8]>),
     /// These bytes are appended to the key's value.
-    Extend(&'a [u8]),
+    Append(&'a [u8]),
 }
 
 impl<'a> ExpectedResult<'a> {
     /// Evaluates `operation` on a key with the value `held`.
     pub fn compute(operation: &'a Operation, held: Option<&[u8]>) -> Self {
-        let done = |number, change| Self { status: Status::Done, number, change };
+        let done =
+            |integer_result, change| Self { status: Status::Done, number: integer_result, change };
         let refused = |status| Self { status, number: 0, change: KeyEffect::Keep };
         match operation {
-            Operation::Get | Operation::Delete if held.is_none() => refused(Status::NotFound),
-            Operation::Delete => done(1, KeyEffect::Remove),
-            Operation::CompareAndSet { expected, .. } | Operation::Compare { expected }
+            Get | Delete if held.is_none() => refused(Status::NotFound),
+            Delete => done(1, KeyEffect::Remove),
+            CompareAndSet { expected, .. } | Compare { expected }
                 if expected.as_deref() != held =>
             {
                 refused(Status::CompareFailed)
             }
-            Operation::Get | Operation::Compare { .. } => done(0, KeyEffect::Keep),
-            Operation::Put { value } | Operation::CompareAndSet { value, .. } => {
+            Get | Compare { .. } => done(0, KeyEffect::Keep),
+            Put { value } | CompareAndSet { value, .. } => {
                 if value.len() > VALUE_MAX {
                     return refused(Status::ValueTooLarge);
                 }
                 done(0, KeyEffect::Set(Cow::Borrowed(value)))
             }
-            Operation::Append { value } => {
+            Append { value } => {
                 let length = held.unwrap_or_default().len() + value.len();
                 match i64::try_from(length) {
-                    Ok(number) if length <= VALUE_MAX => done(number, KeyEffect::Extend(value)),
+                    Ok(size) if length <= VALUE_MAX => done(size, KeyEffect::Append(value)),
                     _ => refused(Status::ValueTooLarge),
                 }
             }
-            Operation::Increment { delta } => {
+            Increment { delta } => {
                 let Some(number) = parse_number(held.unwrap_or(b"0")) else {
                     return refused(Status::NotANumber);
                 };
-                match number.checked_add(*delta) {
-                    Some(sum) => {
-                        done(sum, KeyEffect::Set(Cow::Owned(sum.to_string().into_bytes())))
-                    }
-                    None => refused(Status::Overflow),
-                }
+                let Some(sum) = number.checked_add(*delta) else {
+                    return refused(Status::Overflow);
+                };
+                done(sum, KeyEffect::Set(Cow::Owned(sum.to_string().into_bytes())))
             }
         }
     }
@@ -94,7 +94,7 @@ impl KeyEffect<'_> {
                 held.clear();
                 held.extend_from_slice(value);
             }
-            Self::Extend(tail) => held.get_or_insert_default().extend_from_slice(tail),
+            Self::Append(tail) => held.get_or_insert_default().extend_from_slice(tail),
         }
     }
 
@@ -104,7 +104,7 @@ impl KeyEffect<'_> {
             Self::Keep => false,
             Self::Remove => held.is_some(),
             Self::Set(value) => held != Some(value),
-            Self::Extend(tail) => held.is_none() || !tail.is_empty(),
+            Self::Append(tail) => held.is_none() || !tail.is_empty(),
         }
     }
 }
@@ -113,19 +113,19 @@ impl KeyEffect<'_> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Specification {
     /// The value of every existing key.
-    pub keys: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub values_by_key: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Specification {
     /// Executes a command, and returns its status, its numeric result and, for a read, the value.
     pub fn execute(&mut self, key: &[u8], operation: &Operation) -> (Status, i64, Option<Vec<u8>>) {
-        let mut held = self.keys.remove(key);
+        let mut held = self.values_by_key.remove(key);
         let ExpectedResult { status, number, change } =
             ExpectedResult::compute(operation, held.as_deref());
         let read = if operation.is_read() { held.clone() } else { None };
         change.apply(&mut held);
         if let Some(value) = held {
-            self.keys.insert(key.to_vec(), value);
+            self.values_by_key.insert(key.to_vec(), value);
         }
         (status, number, read)
     }
@@ -149,22 +149,14 @@ mod tests {
     }
 
     fn put(value: &str) -> Operation {
-        Operation::Put { value: value.into() }
+        Put { value: value.into() }
     }
 
     #[test]
     fn each_command_does_what_its_name_says() {
-        let append = |value: &str| Operation::Append { value: value.into() };
-        let answers = execute_all(&[
-            Operation::Get,
-            append("ab"),
-            append(""),
-            append("c"),
-            Operation::Get,
-            Operation::Delete,
-            Operation::Delete,
-            Operation::Get,
-        ]);
+        let append = |value: &str| Append { value: value.into() };
+        let answers =
+            execute_all(&[Get, append("ab"), append(""), append("c"), Get, Delete, Delete, Get]);
         let done = |number| (Status::Done, number, None);
         let absent = (Status::NotFound, 0, None);
         let read = (Status::Done, 0, Some(b"abc".to_vec()));
@@ -175,7 +167,7 @@ mod tests {
 
     #[test]
     fn an_empty_value_is_not_an_absent_key() {
-        let set = |expected: Option<&str>, value: &str| Operation::CompareAndSet {
+        let set = |expected: Option<&str>, value: &str| CompareAndSet {
             expected: expected.map(Into::into),
             value: value.into(),
         };
@@ -187,10 +179,10 @@ mod tests {
 
     #[test]
     fn increments_reject_non_numbers_and_overflow() {
-        let add = |delta| Operation::Increment { delta };
+        let add = |delta| Increment { delta };
         let answers =
             execute_all(&[add(-3), put("x"), add(1), put("9223372036854775807"), add(1), add(0)]);
-        let seen: Vec<(Status, i64)> =
+        let seen: Vec<_> =
             answers.into_iter().map(|(status, number, _)| (status, number)).collect();
         assert_eq!(seen[0], (Status::Done, -3));
         assert_eq!(seen[2], (Status::NotANumber, 0));
@@ -201,7 +193,7 @@ mod tests {
     #[test]
     fn values_are_limited_in_size() {
         let full = "x".repeat(VALUE_MAX);
-        let append = |value: &str| Operation::Append { value: value.into() };
+        let append = |value: &str| Append { value: value.into() };
         let answers = execute_all(&[put(&full), append("y"), append("")]);
         assert_eq!(answers[1].0, Status::ValueTooLarge);
         assert_eq!(answers[2].0, Status::Done);

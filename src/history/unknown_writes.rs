@@ -11,7 +11,7 @@ use super::record::{Operation, Record};
 /// The writes of unknown outcome on one key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnknownWrites<'a> {
-    classes: Vec<IdenticalWrites<'a>>,
+    identical_write_sets: Vec<IdenticalWrites<'a>>,
 }
 
 /// A set of identical writes of unknown outcome.
@@ -22,58 +22,58 @@ struct IdenticalWrites<'a> {
     invoked_at: Vec<Time>,
 }
 
-/// The number of writes assumed to have executed, for each class of identical writes.
+/// For each set of identical unanswered writes, how many of them the checker assumes to have taken effect.
 pub(super) type ExecutedWriteCounts = Vec<u32>;
 
 impl<'a> UnknownWrites<'a> {
     pub(super) fn from_records(records: &[&'a Record]) -> Self {
-        let mut classes: Vec<IdenticalWrites<'_>> = Vec::new();
+        let mut sets: Vec<IdenticalWrites<'_>> = Vec::new();
         let mut unknown: Vec<&Record> =
             records.iter().copied().filter(|record| record.is_open()).collect();
         unknown.cold_sort_by_key(|record| record.invoked);
         for record in unknown {
             let operation = &record.operation;
-            match classes.iter_mut().find(|class| class.operation == operation) {
+            match sets.iter_mut().find(|class| class.operation == operation) {
                 Some(class) => class.invoked_at.push(record.invoked),
-                None => {
-                    classes.push(IdenticalWrites { operation, invoked_at: vec![record.invoked] });
-                }
+                None => sets.push(IdenticalWrites { operation, invoked_at: vec![record.invoked] }),
             }
         }
-        Self { classes }
+        Self { identical_write_sets: sets }
     }
 
     pub(super) const fn is_empty(&self) -> bool {
-        self.classes.is_empty()
+        self.identical_write_sets.is_empty()
     }
 
-    pub(super) fn none_executed(&self) -> ExecutedWriteCounts {
-        vec![0; self.classes.len()]
+    pub(super) fn zero_executed_counts(&self) -> ExecutedWriteCounts {
+        vec![0; self.identical_write_sets.len()]
     }
 
-    /// Returns the operation shared by the identical writes of unknown outcome in set number `class`.
+    /// Identical writes of unknown outcome form a class. Returns the operation of the writes in class number `class`.
     pub(super) fn operation(&self, class: usize) -> &'a Operation {
-        self.classes[class].operation
+        self.identical_write_sets[class].operation
     }
 
     pub(super) fn count(&self) -> usize {
-        self.classes.iter().map(|class| class.invoked_at.len()).sum()
+        self.identical_write_sets.iter().map(|class| class.invoked_at.len()).sum()
     }
 
     /// Whether any write is a compare-and-set or increment, rather than a plain overwrite or append.
     pub(super) fn has_read_modify_write(&self) -> bool {
-        self.classes.iter().any(|class| {
+        self.identical_write_sets.iter().any(|class| {
             matches!(class.operation, Operation::CompareAndSet { .. } | Operation::Increment { .. })
         })
     }
 
-    /// Returns one candidate per set of identical unknown-outcome writes that has an unused write invoked by `until`.
-    pub(super) fn available_classes(
+    /// Returns the writes of unknown outcome that the search may apply next: those invoked by `until` and not yet
+    /// `used`. Identical writes form one class, which is returned only once.
+    pub(super) fn distinct_candidate_writes(
         &self,
         used: &ExecutedWriteCounts,
         until: Time,
     ) -> impl Iterator<Item = (usize, &'a Operation)> {
-        self.classes.iter().zip(used).enumerate().filter_map(move |(position, (class, &used))| {
+        let classes = self.identical_write_sets.iter().zip(used).enumerate();
+        classes.filter_map(move |(position, (class, &used))| {
             let next = class.invoked_at.get(used as usize)?;
             (*next <= until).then_some((position, class.operation))
         })
@@ -87,6 +87,6 @@ pub(super) const fn is_blind_write(operation: &Operation) -> bool {
 
 /// Whether `one` has used up no more of each unknown-outcome write than `other`, and so can reach every state that
 /// `other` can.
-pub(super) fn dominates(one: &ExecutedWriteCounts, other: &ExecutedWriteCounts) -> bool {
+pub(super) fn uses_no_more_writes(one: &ExecutedWriteCounts, other: &ExecutedWriteCounts) -> bool {
     one.iter().zip(other).all(|(one, other)| one <= other)
 }

@@ -13,14 +13,14 @@ use sunstar_reactor::{Input, LogWrite};
 use sunstar_wal::{EntryRecord, Log, LogConfig, LogOwner, SegmentId, SegmentWrite};
 
 use super::disk::Disk;
-use super::system::{Completion, Features, Interest, Notifier, Ring, WaitParams, die};
+use super::system::{Completion, EventFdNotifier, Features, Interest, Ring, WaitParams, die};
 
 /// A core's on-disk log without a reactor. Appended entries are made durable and then trimmed.
 pub struct LogAppender {
     ring: Ring,
     log: Log,
     disk: Disk,
-    waker: Arc<Notifier>,
+    waker: Arc<EventFdNotifier>,
     /// The index of the last entry, which is the same in every group.
     last_index: Index,
     /// The number of segment files being created. `append` waits for them, so that they do not disturb the next
@@ -38,8 +38,8 @@ impl LogAppender {
     /// # Errors
     /// If the ring or a file cannot be created.
     pub fn open(directory: &Path, segment_bytes: u64) -> io::Result<Self> {
-        let (mut ring, waker) = (Ring::io_uring(256, Features::ALL)?, Notifier::new()?);
-        ring.watch(0, &waker, Interest::Readable);
+        let (mut ring, waker) = (Ring::io_uring(256, Features::ALL)?, EventFdNotifier::new()?);
+        ring.watch_fd(0, &waker, Interest::Readable);
         let disk = Disk::open(directory, segment_bytes, true, &[], &waker)?;
         let log = Log::new(LogConfig { owner: LogOwner::default(), segment_bytes, seed: 1 });
         Ok(Self {
@@ -85,7 +85,7 @@ impl LogAppender {
                     disk.complete_io(transfer, result, |input| handle_disk_input(log, &input));
                 } else {
                     waker.reset();
-                    ring.watch(0, &*waker, Interest::Readable);
+                    ring.watch_fd(0, &*waker, Interest::Readable);
                 }
             }
             while let Some(input) = disk.poll() {
@@ -111,7 +111,7 @@ fn handle_disk_input(log: &mut Log, input: &Input<'_>) {
     match *input {
         Input::LogWritten { write_id } => _ = log.write_completed(write_id),
         Input::SegmentReady { segment } => log.segment_ready(segment),
-        Input::SegmentFailed { segment } => {
+        Input::SegmentCreationFailed { segment } => {
             die("making a log segment", &format!("no room for {segment}"))
         }
         _ => unreachable!("nothing else was asked for"),

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use sunstar_admin::Archiver;
+use sunstar_admin::OpenStoresFn;
 use sunstar_base::{ClusterId, ClusterVersion, Micros, NodeId};
-use sunstar_peering::{FoundingConfig, InitialLaneCounts};
+use sunstar_peering::{FoundingConfig, PossibleLaneCounts};
 use sunstar_placement::{NodeInfo, PolicyOverrides, ShardMap};
 
 use super::rdb_export::Exporter;
@@ -22,9 +22,9 @@ pub struct NodeConfig {
     pub cluster: ClusterId,
     /// The bootstrap settings, if this is one of the cluster's initial nodes. With an empty data directory, the node
     /// determines `cluster`, `initial_groups` and `shard_map` during startup.
-    pub bootstrap: Option<FoundingConfig>,
-    /// The numbers of lanes (parallel Raft logs per group) that bootstrap may have used. Used with `bootstrap`.
-    pub initial_lanes: InitialLaneCounts,
+    pub bootstrap_settings: Option<FoundingConfig>,
+    /// The numbers of lanes (parallel Raft logs per group) that bootstrap may have used. Used with `bootstrap_settings`.
+    pub initial_lanes: PossibleLaneCounts,
     /// The directory of all durable data; formatted at the first start.
     pub data_dir: PathBuf,
     /// The listen address for native clients.
@@ -88,7 +88,7 @@ pub struct NodeConfig {
     /// The function that creates the RDB file for `SYNC`.
     pub rdb_exporter: Option<Exporter>,
     /// Takes scheduled backups.
-    pub archiver: Option<Archiver>,
+    pub archiver: Option<OpenStoresFn>,
     /// Bytes per second of a scheduled backup, or 0 for no limit. The default grows with the cluster.
     pub backup_rate: Option<u64>,
 }
@@ -119,7 +119,7 @@ pub enum ReactorBackend {
 pub struct RespConfig {
     /// The listeners advertised to other nodes. May be empty only if `proxy_listeners` is not.
     pub listeners: Vec<RespAddress>,
-    /// Whether `listeners` serve every slot, whichever node leads its group.
+    /// Whether `listeners` forward commands for other nodes' slots, instead of redirecting the client.
     pub forwards_commands: bool,
     /// Extra listeners that always forward commands. They are advertised only in Sentinel replies.
     pub proxy_listeners: Vec<RespAddress>,
@@ -137,7 +137,7 @@ pub struct RespConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CrossGroupMode {
-    /// Cross-group commands run atomically. Before cluster version 4 they are split.
+    /// A command on keys of several groups runs atomically. Before cluster version 4 its parts run separately.
     #[default]
     Atomic,
     /// Cross-group commands run slot by slot, if that preserves their semantics.
@@ -197,8 +197,8 @@ impl Default for NodeConfig {
         Self {
             node: node.id,
             cluster: ClusterId(7),
-            bootstrap: None,
-            initial_lanes: InitialLaneCounts::default(),
+            bootstrap_settings: None,
+            initial_lanes: PossibleLaneCounts::default(),
             data_dir: PathBuf::new(),
             client_addr: any_port,
             peer_addr: any_port,
@@ -237,9 +237,9 @@ impl Default for NodeConfig {
 }
 
 impl NodeConfig {
-    /// Whether a cluster bootstrapped by this node keeps its slots in few groups, because clients of a forwarding
-    /// listener may use any keys in one command.
-    pub(super) fn consolidates_slots(&self) -> bool {
+    /// Whether a cluster founded by this node keeps its slots in few groups. It does if a listener acts as a standalone
+    /// Redis, whose clients may combine any keys in one command.
+    pub(super) fn keeps_slots_in_few_groups(&self) -> bool {
         let mut listeners = self.resp.iter().flat_map(RespConfig::all_listeners);
         self.auto_placement && listeners.any(|(_, forwards)| forwards)
     }

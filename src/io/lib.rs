@@ -43,11 +43,11 @@ pub use rdb_export::Exporter;
 pub use reloader::{Reload, Reloader};
 pub use security::{Port, Security, TlsMode};
 pub use sunstar_admin::{
-    Archiver, BackupSource, GroupReplacement, MemberIdentity, ROUTES, Replacement, ReplacementStep,
-    Route, UnappliedSetting, UserOperation, UsersAndSettings, parsers,
+    BackupSource, GroupReplacementProgress, MemberIdentity, OpenStoresFn, ROUTES, Replacement,
+    ReplacementStep, Route, UnappliedSetting, UserOperation, UsersAndSettings, parsers,
 };
-pub use sunstar_peering::{Founders, FoundingConfig, InitialLaneCounts, InitialState};
-pub use sunstar_reactor::{CommandId, NotACommandId};
+pub use sunstar_peering::{FoundingConfig, FoundingConfigHash, InitialState, PossibleLaneCounts};
+pub use sunstar_reactor::{LoggedCommandId, ParseCommandIdError};
 pub use sunstar_resp::validate_setting;
 pub use system::allocator::Allocator;
 

@@ -21,7 +21,7 @@ pub type Exporter = fn(&BackupSource) -> Result<File, String>;
 pub(crate) struct RdbExport {
     chunks: Receiver<Chunk>,
     /// A channel that disconnects when creating the file has finished or failed.
-    creation_done: Receiver<()>,
+    file_creation_done_signal: Receiver<()>,
 }
 
 /// A chunk of an RDB file that is streamed to a client, or the stream's final result.
@@ -35,7 +35,7 @@ impl RdbExport {
     pub(crate) fn start(
         make: impl FnOnce() -> Result<File, String> + Send + 'static,
     ) -> io::Result<Self> {
-        let ((sender, chunks), (creation_guard, creation_done)) =
+        let ((sender, chunks), (creation_guard, file_creation_done_signal)) =
             (flume::bounded(QUEUED_CHUNKS_MAX), flume::bounded(0));
         let run = move || {
             let file = make();
@@ -46,12 +46,12 @@ impl RdbExport {
                 file.and_then(|file| send_file(file, &sender).map_err(|it| it.to_string()));
             _ = sender.send(Chunk::End(result));
         };
-        threads::spawn("export", run).map(|_| Self { chunks, creation_done })
+        threads::spawn("export", run).map(|_| Self { chunks, file_creation_done_signal })
     }
 
     /// Whether the export thread is still reading the cluster's data.
     pub(crate) fn is_creating_file(&self) -> bool {
-        !self.creation_done.is_disconnected()
+        !self.file_creation_done_signal.is_disconnected()
     }
 
     pub(crate) fn poll(&self) -> Option<Chunk> {

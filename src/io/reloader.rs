@@ -15,7 +15,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
 type ReloadResult = Result<Vec<UnappliedSetting>, String>;
 
-enum Request {
+enum ReloaderRequest {
     Reload(Sender<ReloadResult>),
     SetLogFilter(&'static str),
 }
@@ -39,7 +39,7 @@ pub trait Reload: Send + 'static {
 /// A handle of the thread that reloads settings. The thread ends with the last handle.
 #[derive(Clone)]
 pub struct Reloader {
-    requests: Sender<Request>,
+    requests: Sender<ReloaderRequest>,
     /// The channel from which core 0 receives reloaded settings.
     results: Receiver<Security>,
 }
@@ -51,12 +51,12 @@ impl Reloader {
     /// If the thread cannot be spawned.
     pub fn spawn(mut source: impl Reload) -> io::Result<Self> {
         let ((requests, inbox), (publish, results)) =
-            (flume::unbounded::<Request>(), flume::unbounded());
+            (flume::unbounded::<ReloaderRequest>(), flume::unbounded());
         let serve = move || {
             loop {
                 match inbox.recv_timeout(WATCH_INTERVAL) {
-                    Ok(Request::SetLogFilter(filter)) => source.set_log_filter(filter),
-                    Ok(Request::Reload(responder)) => {
+                    Ok(ReloaderRequest::SetLogFilter(filter)) => source.set_log_filter(filter),
+                    Ok(ReloaderRequest::Reload(responder)) => {
                         let outcome = source.reload().map(|(security, unchanged)| {
                             _ = publish.send(security);
                             unchanged
@@ -83,13 +83,13 @@ impl Reloader {
     /// If the reload fails. The current settings stay in effect.
     pub fn reload(&self) -> ReloadResult {
         let (responder, answer) = flume::bounded(1);
-        _ = self.requests.send(Request::Reload(responder));
+        _ = self.requests.send(ReloaderRequest::Reload(responder));
         answer.recv().unwrap_or_else(|_| Err("this node has no settings to read".to_owned()))
     }
 
     /// Sets the log filter asynchronously on the reload thread, because that takes a lock.
     pub(super) fn set_log_filter(&self, filter: &'static str) {
-        _ = self.requests.send(Request::SetLogFilter(filter));
+        _ = self.requests.send(ReloaderRequest::SetLogFilter(filter));
     }
 
     pub(super) fn poll(&self) -> Option<Security> {

@@ -15,7 +15,7 @@ use sunstar_admin::{
 };
 use sunstar_base::{Micros, NodeId, Time, WallTime};
 use sunstar_metrics::{
-    DiskSpace, HostStats, Monitor, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample,
+    DiskSpace, HealthMonitor, HostStats, NodeReport, RedisListener, SAMPLE_INTERVAL, Sample,
 };
 use sunstar_placement::{NodeState, NodeTasks, PlanStatus};
 use sunstar_reactor::{AdminOutcome, MasterRequest, PlacementView};
@@ -27,16 +27,16 @@ use crate::system::{Clock, cpus, process, threads};
 const SAMPLING_PERIOD: Duration = Duration::from_micros(SAMPLE_INTERVAL.0);
 const RECOVERY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a request to the shard master. The next sample retries the request.
-const MASTER_TIMEOUT: Duration = Duration::from_millis(250);
+const SHARD_MASTER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The handle of the sampling thread, which runs until this is dropped.
-pub(crate) struct Sampler {
+pub(crate) struct MetricsSamplerHandle {
     _stop_on_drop: Sender<()>,
 }
 
 struct SamplerThread {
     node: NodeId,
-    monitor: Monitor,
+    monitor: HealthMonitor,
     host_stats: HostStats,
     data_dir: PathBuf,
     cpuset: Vec<usize>,
@@ -44,14 +44,14 @@ struct SamplerThread {
     clock: Clock,
     query_sender: QuerySender,
     /// Sends the nodes whose connections were rejected to the readmission thread.
-    readmission_sender: Sender<Vec<(NodeId, bool)>>,
+    rejected_nodes_sender: Sender<Vec<(NodeId, bool)>>,
     backup_thread: BackupThread,
     /// The configured part (zone, cores, flags) of the node state that is reported to the shard master.
-    configured_state: NodeState,
-    master_response: Option<Arc<PlanStatus>>,
+    configured_node_state: NodeState,
+    shard_master_status: Option<Arc<PlanStatus>>,
 }
 
-impl Sampler {
+impl MetricsSamplerHandle {
     pub(crate) fn start(
         config: &NodeConfig,
         clock: Clock,
@@ -62,7 +62,7 @@ impl Sampler {
         let started_at = WallTime(clock.wall_time(clock.now()).0.saturating_sub(uptime.0));
         let mut sampling = SamplerThread {
             node: config.node,
-            monitor: Monitor::new(config.node).with_redis_listeners(redis_listeners(config)),
+            monitor: HealthMonitor::new(config.node).with_redis_listeners(redis_listeners(config)),
             host_stats: HostStats {
                 started_at,
                 segment_bytes: config.segment_bytes,
@@ -74,16 +74,16 @@ impl Sampler {
             cpuset: config.cpuset.clone(),
             reports_load: config.auto_placement,
             clock,
-            readmission_sender: readmission::spawn_thread(query_sender.clone())?,
+            rejected_nodes_sender: readmission::spawn_thread(query_sender.clone())?,
             backup_thread: BackupThread::start(config.node, config.archiver, query_sender.clone())?,
-            configured_state: NodeState {
+            configured_node_state: NodeState {
                 zone: config.zone.clone(),
                 flags: config.placement_policy.clone(),
                 cores: config.core_count(),
                 group_bytes_max: config.group_bytes_max,
                 ..NodeState::default()
             },
-            master_response: None,
+            shard_master_status: None,
             query_sender,
         };
         let (running, stopped) = flume::bounded(0);
@@ -127,39 +127,45 @@ impl SamplerThread {
         let load_forecast = load
             .and_then(|load| self.query(MasterRequest::Report { node: self.node, load })?.forecast);
         let is_sampled = sample.is_some();
-        let digest = self.monitor.observe(now, wall_time, sample);
-        let tasks = is_sampled.then(|| self.report_state(now)).flatten().unwrap_or_default();
+        let health_summary = self.monitor.observe(now, wall_time, sample);
+        let tasks =
+            is_sampled.then(|| self.report_to_shard_master(now)).flatten().unwrap_or_default();
         if !refused.is_empty() {
             let nodes = refused.into_iter().map(|it| (it, tasks.readmit.contains(&it)));
-            // A failed send is harmless: the next sample passes the rejected nodes to the readmission thread again.
-            _ = self.readmission_sender.try_send(nodes.collect());
+            // A failed send is harmless: the next sample again asks the readmission thread to handle these refused peers.
+            _ = self.rejected_nodes_sender.try_send(nodes.collect());
         }
         self.backup_thread.submit(tasks);
-        let (encoded_digest, master_response) = (digest.encode(), self.master_response.clone());
-        let (digest, load_forecast) = (Arc::new(digest), load_forecast.map(|it| *it));
-        let output = Arc::new(SamplerOutput { digest, host_stats, load_forecast, master_response });
-        self.query_sender.send(Query::PublishSample { output, encoded_digest });
+        let encoded_digest = health_summary.encode();
+        let sampler_output = Arc::new(SamplerOutput {
+            health_digest: Arc::new(health_summary),
+            host_stats,
+            load_forecast: load_forecast.map(|it| *it),
+            shard_master_status: self.shard_master_status.clone(),
+        });
+        self.query_sender.send(Query::PublishMetricsSample { sampler_output, encoded_digest });
     }
 
     /// Reports this node's state to the shard master and returns the tasks that it assigns. If the master does not
     /// respond, its previous response is kept, since the policy rarely changes.
-    fn report_state(&mut self, now: Time) -> Option<NodeTasks> {
+    fn report_to_shard_master(&mut self, now: Time) -> Option<NodeTasks> {
         let (NodeState { zone, flags, cores, group_bytes_max, .. }, backup) =
-            (self.configured_state.clone(), self.backup_thread.status(now));
+            (self.configured_node_state.clone(), self.backup_thread.status(now));
         let sampled = self.monitor.node_state()?;
         let state = Box::new(NodeState { zone, flags, cores, group_bytes_max, backup, ..sampled });
         let mut plan_status =
             *self.query(MasterRequest::State { node: self.node, state })?.outlook?;
         let tasks = std::mem::take(&mut plan_status.chores);
-        self.master_response = Some(Arc::new(plan_status));
+        self.shard_master_status = Some(Arc::new(plan_status));
         Some(tasks)
     }
 
     fn query(&self, request: MasterRequest) -> Option<PlacementView> {
-        let response =
-            submit_query(&self.query_sender, |responder| Query::ReportToMaster(request, responder));
-        match response.recv_timeout(MASTER_TIMEOUT) {
-            Ok(AdminOutcome::Placement(answer)) => answer.ok(),
+        let response = submit_query(&self.query_sender, |responder| {
+            Query::ReportToShardMaster(request, responder)
+        });
+        match response.recv_timeout(SHARD_MASTER_TIMEOUT) {
+            Ok(AdminOutcome::ShardMaster(answer)) => answer.ok(),
             _ => None,
         }
     }

@@ -59,17 +59,17 @@ mod snapshot;
 mod state;
 
 pub use planted::PLANTED_BUGS;
-pub use sunstar_meter::Progress;
+pub use sunstar_meter::TimeSliceResult;
 pub use sunstar_store::effects::PubSubEvent;
 #[doc(hidden)]
 pub use sunstar_store::indexes::{KeyLock, LockMode};
 pub use sunstar_store::slots::{
-    DataSize, EVICTION_RANK_MIN, Evictable, EvictionGoal, ImportProgress, SNAPSHOT_PAGE_COUNT,
-    SlotCounts, SlotState,
+    EVICTION_RANK_MIN, Evictable, EvictionGoal, ImportProgress, SNAPSHOT_PAGE_COUNT,
+    SlotCountsByState, SlotState, UserDataSize,
 };
 pub use sunstar_store::transfer::{
-    PieceError, PieceSummary, RoutingHeader, SlotContent, SlotError, SlotExport, SlotPieces,
-    StreamedSlot, backup_base_hash,
+    ChunkRoutingHeader, SlotChunkError, SlotChunkProducer, SlotChunkSummary, SlotContent,
+    SlotError, SlotExport, StreamingSlotExport, incremental_base_hash,
 };
 pub use sunstar_txn::locks::WaitNotice;
 
@@ -80,8 +80,8 @@ pub use self::api::limits::Limits;
 pub use self::api::lookups::LookupCounts;
 pub use self::api::memory_budget::{DataLimit, RequiredMemory, SizeLimit};
 #[doc(hidden)]
-pub use self::calls::named_keys::{collect_declared_locks, first_key, lock_for_key};
-pub use self::commands::entry::dry_run::predict_requests;
+pub use self::calls::named_keys::{add_locks_for_declared_keys, first_key, lock_for_key};
+pub use self::commands::entry::dry_run::predict_per_slot_requests;
 pub use self::commands::legacy::is_allowed_when_full;
 pub use self::commands::trial_run::{KeyCopyCache, ResumeContext, TrialRun, TrialRunConfig};
 pub use self::machine::Machine;

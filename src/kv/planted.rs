@@ -19,7 +19,7 @@ sunstar_base::planted_bugs! {
     RestartKeepsContent,
     /// Only log entries remove expired keys, a few hundred each, and no entry is proposed early to remove more.
     DueKeysPileUp,
-    /// Importing a slot from a group with a later log time advances the time of all slots.
+    /// Importing a slot from a group whose clock is ahead wrongly advances the clock of all slots, not just that one.
     SlotSetsClock,
     /// The remembered replies of `ONCE` are lost when a slot moves.
     OnceLeftBehind,
@@ -43,7 +43,7 @@ sunstar_base::planted_bugs! {
     FenceIgnored,
     /// Prepared writes are committed with another time and other random numbers than they were prepared with.
     HeldRunsLater,
-    /// A command runs although its pipeline's lock has expired.
+    /// Bug: a pipelined command still runs after the key lock that keeps its pipeline in order has expired.
     LapsedClaimEntered,
     /// A slot rejects its prepared writes for lack of memory, although their transaction has committed.
     RunNeedsRoom,
@@ -59,17 +59,17 @@ sunstar_base::planted_bugs! {
     AskingRenewsHold,
     /// A lock-free read across groups does not notice that a missing key was created and deleted again meanwhile.
     StampMissesRemovals,
-    /// A command on all keys of one group does not wait for locks.
+    /// A command that reads a group's whole keyspace ignores the locks that it should wait for.
     KeyspaceIgnoresHolds,
-    /// A range of slots is prepared while other transactions hold locks in the range.
+    /// A transaction locks a whole slot range for its commit, although others still hold locks in that range.
     RunOverHeldSlots,
     /// A slot migrates although a transaction has locked a slot range that includes it.
     HeldRunFrozen,
     /// A backup omits a slot's prepared writes although their transaction has committed.
     BackupIgnoresDecisions,
-    /// A blocking command that finds a later key locked counts as blocked, although it has no deadline.
+    /// A blocking command that finds one of its later keys locked waits as if for an element, with no deadline set.
     HeldPopWaits,
-    /// The writes of a committed transaction exceed a limit and fail silently.
+    /// Resource limits wrongly apply to a transaction that is already committed, so its writes can fail silently.
     CommitMeetsLimit,
     /// A pipelined command runs although the preceding command could not run.
     ChainGoesOn,
@@ -85,19 +85,19 @@ sunstar_base::planted_bugs! {
     GuestSkipsEarlierKeys,
     /// Each slot of a transaction uses its own clock.
     OwnDates,
-    /// A transaction commits although a key that its trial run at the gateway only read has changed.
+    /// A transaction commits although a key that it read, but did not write, has changed since the gateway ran it.
     RehearsedReadIgnored,
-    /// A read-only trial run at the gateway does not validate its keys afterwards.
+    /// A read-only cross-group transaction does not check at its end that the keys it read are unchanged.
     RehearsalNotValidated,
-    /// A trial run at the gateway uses a cached copy of a key that has since changed.
+    /// The gateway runs a cross-group transaction on a cached copy of a key that has since changed.
     CachedCopyTrusted,
-    /// A slot migrates although its prepared writes are stored in another slot's record.
+    /// A slot migrates while a transaction's prepared writes to it are stored in another slot, and leaves them behind.
     GroupedSlotLeaves,
     /// After a migration puts two prepare records of one transaction into one group, both prepare the same slot.
     KeepersShareGroup,
     /// A script's writes are left out of the prepare record, so the commit does not apply them.
     ScriptWritesNotPrepared,
-    /// A backup commits a multi-slot prepare record only in the slot that stores the record.
+    /// A backup applies a committed transaction's writes only in the slot with its prepare record, not in the others.
     BackupFinishesKeepersOnly,
     /// A `SET` on the fast path ignores other clients' locks.
     DirectWritePassesLock,

@@ -6,7 +6,7 @@ use plotters::prelude::*;
 
 use super::Report;
 use super::report::micros_to_millis;
-use super::sweep::RateResult;
+use super::sweep::FixedRateRunResult;
 
 /// A percentile's name, its colour, and its value in µs. The colours suit readers who are colour-blind (Okabe and Ito).
 type Curve = (&'static str, RGBColor, fn(&Report) -> u64);
@@ -23,13 +23,17 @@ const PLOT_WIDTH: u32 = 800;
 const LEGEND_WIDTH: u32 = 90;
 
 /// Renders the chart and returns the SVG text.
-pub(super) fn draw(title: &str, points: &[RateResult]) -> String {
+pub(super) fn draw(title: &str, points: &[FixedRateRunResult]) -> String {
     let mut svg = String::new();
     draw_into(&mut svg, title, points).expect("it draws into memory");
     svg
 }
 
-fn draw_into(svg: &mut String, title: &str, points: &[RateResult]) -> Result<(), Box<dyn Error>> {
+fn draw_into(
+    svg: &mut String,
+    title: &str,
+    points: &[FixedRateRunResult],
+) -> Result<(), Box<dyn Error>> {
     let reports = || points.iter().map(|point| &point.report);
     let fastest = reports().map(|it| it.ops_per_s).fold(1.0, f64::max);
     // Round the limits to powers of ten, so that both ends of the logarithmic axis have a label.

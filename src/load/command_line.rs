@@ -18,7 +18,7 @@ use sunstar_cli::{byte_size, ports};
 use sunstar_client::{Access, Options};
 
 use super::data_types::{DataType, DataTypeWorkload};
-use super::sweep::{RateResult, TABLE_HEADER, sweep_rates};
+use super::sweep::{FixedRateRunResult, TABLE_HEADER, sweep_rates};
 use super::{Distribution, LoadOptions, Progress, Protocol, Workload, chart};
 
 /// An alias that makes clap treat the list as one flag value instead of several.
@@ -122,7 +122,7 @@ impl Arguments {
                 workload.name()
             ));
         }
-        if workload.workload_and_type().1.is_some() && self.history.is_some() {
+        if workload.to_workload_and_data_type().1.is_some() && self.history.is_some() {
             return Err("--history records only the workloads put, append, get and mixed".into());
         }
         if self.history.is_some() && self.history == self.hgrm {
@@ -134,7 +134,7 @@ impl Arguments {
 
     /// The options that have no effect on the workload, by their IDs.
     fn unused_options(&self) -> Vec<&'static str> {
-        let (workload, data_type) = self.workload().workload_and_type();
+        let (workload, data_type) = self.workload().to_workload_and_data_type();
         let only_reads = workload == Workload::Get || self.read_percent == Some(100);
         let has_no_values = matches!(data_type, Some(DataType::Set | DataType::SortedSet));
         let options = [
@@ -194,7 +194,7 @@ impl WorkloadName {
         }
     }
 
-    const fn workload_and_type(self) -> (Workload, Option<DataType>) {
+    const fn to_workload_and_data_type(self) -> (Workload, Option<DataType>) {
         let data_type = match self {
             Self::Put => return (Workload::Put, None),
             Self::Append => return (Workload::Append, None),
@@ -267,7 +267,7 @@ pub fn warn_of_ignored_flags(program: &str, matches: &ArgMatches, ids: &[&str], 
 fn run_benchmark(arguments: &Arguments) -> Result<bool, String> {
     arguments.check()?;
     let options = build_options(arguments, arguments.access.read()?);
-    let (_, data_type) = arguments.workload().workload_and_type();
+    let (_, data_type) = arguments.workload().to_workload_and_data_type();
     let type_workload = data_type
         .map(|data_type| DataTypeWorkload { data_type, elements_per_key: arguments.elements });
     if let Some(rates) = &arguments.sweep {
@@ -297,7 +297,7 @@ fn measure_sweep(
     }
     let title =
         format!("Workload {}, protocol {}", arguments.workload().name(), options.protocol.name());
-    let mut on_results = |points: &[RateResult]| {
+    let mut on_results = |points: &[FixedRateRunResult]| {
         if points.len() == 1 && arguments.output == OutputFormat::Text {
             println!("{TABLE_HEADER}");
         }
@@ -347,7 +347,7 @@ fn write_error(path: &Path, error: &std::io::Error) -> String {
 }
 
 fn build_options(arguments: &Arguments, auth_and_tls: Access) -> LoadOptions {
-    let (workload, data_type) = arguments.workload().workload_and_type();
+    let (workload, data_type) = arguments.workload().to_workload_and_data_type();
     LoadOptions {
         targets: arguments.target.clone(),
         protocol: match arguments.protocol {

@@ -2,7 +2,7 @@
 
 use sunstar_base::call::push_argument;
 
-use super::keys::Prefix;
+use super::keys::KeyNamePrefix;
 
 /// The Redis data type, or Lua script, that a workload exercises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ const READING_SCRIPT: &[u8] = b"return redis.call('GET', KEYS[1])";
 
 impl DataTypeWorkload {
     /// Returns the key prefix. Each type has its own, so that different workloads can run on the same cluster.
-    pub(super) const fn prefix(self) -> Prefix {
+    pub(super) const fn prefix(self) -> KeyNamePrefix {
         match self.data_type {
             DataType::Hash => b"loadh",
             DataType::List => b"loadl",

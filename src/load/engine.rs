@@ -2,7 +2,7 @@
 
 use hdrhistogram::Histogram;
 use sunstar_base::{Micros, Time};
-use sunstar_cli::ports::{PROBE_DELAY, describe_wrong_ports};
+use sunstar_cli::ports::{WRONG_PROTOCOL_PROBE_DELAY, describe_wrong_ports};
 use sunstar_client::blocking::{Clock, Sockets};
 use sunstar_client::{Completion, Outcome};
 
@@ -14,14 +14,14 @@ use super::recorder::Recorder;
 use super::report::{Progress, Report};
 use super::{process_cpu_time, sleep_time, to_seconds};
 
-pub(super) struct Engine<'a, C> {
+pub(super) struct BenchmarkRunner<'a, C> {
     options: &'a LoadOptions,
     clock: Clock,
     sockets: Sockets,
     clients: Vec<ClientState<C>>,
     generator: CommandGenerator,
     /// Whether the native client's results hold RESP replies, which may be errors.
-    has_resp_results: bool,
+    are_results_resp_encoded: bool,
     /// The in-flight commands, indexed by the ID (ticket) with which each was submitted.
     pending_commands: Vec<PendingCommand>,
     /// The indexes of the in-flight command table that are unused.
@@ -64,7 +64,7 @@ struct RunStats {
     reported_latencies: Histogram<u64>,
 }
 
-impl<'a, C: Client> Engine<'a, C> {
+impl<'a, C: Client> BenchmarkRunner<'a, C> {
     pub(super) fn connect(
         options: &'a LoadOptions,
         type_workload: Option<DataTypeWorkload>,
@@ -88,7 +88,8 @@ impl<'a, C: Client> Engine<'a, C> {
             sockets: Sockets::with_access(options.auth_and_tls.clone())?,
             clients,
             generator: CommandGenerator::new(options, type_workload),
-            has_resp_results: type_workload.is_some() && options.protocol == Protocol::Native,
+            are_results_resp_encoded: type_workload.is_some()
+                && options.protocol == Protocol::Native,
             pending_commands: vec![unused; options.in_flight],
             free_command_indexes: (0..ticket_count).rev().collect(),
             in_flight: 0,
@@ -110,7 +111,7 @@ impl<'a, C: Client> Engine<'a, C> {
             complaint: server_error.map(|words| format!(" ({words})")).unwrap_or_default(),
         };
         let until = self.clock.now() + client_options.operation_timeout;
-        let mut doubt_at = Some(self.clock.now() + PROBE_DELAY);
+        let mut doubt_at = Some(self.clock.now() + WRONG_PROTOCOL_PROBE_DELAY);
         while let Some(waiting) = self.clients.iter().find(|state| !state.client.is_ready()) {
             if let Some(reason) = waiting.client.refusal() {
                 return Err(LoadError::Refused(reason.to_owned()));
@@ -124,7 +125,7 @@ impl<'a, C: Client> Engine<'a, C> {
                     describe_wrong_ports(targets, *protocol != Protocol::Native, auth_and_tls);
                 let no_cluster = server_error.filter(|it| it.contains("cluster support disabled"));
                 if let Some(cause) = wrong.as_deref().or(no_cluster) {
-                    return Err(unreachable(PROBE_DELAY, Some(cause)));
+                    return Err(unreachable(WRONG_PROTOCOL_PROBE_DELAY, Some(cause)));
                 }
             }
             self.poll_once(until);
@@ -285,7 +286,7 @@ impl<'a, C: Client> Engine<'a, C> {
                     ticket,
                     outcome: Outcome::Applied(it),
                     ..
-                }) if self.has_resp_results => CommandResult::from_reply(ticket, it.value),
+                }) if self.are_results_resp_encoded => CommandResult::from_reply(ticket, it.value),
                 ended => ended,
             };
             if let (Some(recorder), Some(taken)) = (&mut self.recorder, taken) {

@@ -19,20 +19,20 @@ pub(super) struct Keys {
     distribution: Distribution,
     /// With `--slots`, the numeric suffix of each key. Otherwise empty, and a key's suffix is its index.
     key_suffixes: Vec<u64>,
-    prefix: Prefix,
+    prefix: KeyNamePrefix,
 }
 
 pub(super) const KEY_SIZE: usize = 16;
 
 /// The fixed start of a key name. The rest of the name is decimal digits.
-pub(super) type Prefix = &'static [u8; 5];
+pub(super) type KeyNamePrefix = &'static [u8; 5];
 
-pub(super) const STRING_KEY_PREFIX: Prefix = b"load-";
+pub(super) const STRING_KEY_PREFIX: KeyNamePrefix = b"load-";
 
 impl Keys {
     /// Creates a set of `count` keys that hash to `slots`, or to any slot if `slots` is empty.
     pub(super) fn new(
-        prefix: Prefix,
+        prefix: KeyNamePrefix,
         count: u64,
         distribution: Distribution,
         slots: &[Run],
@@ -61,13 +61,13 @@ impl Keys {
     pub(super) fn random_index(&self, random: &mut fastrand::Rng) -> u64 {
         match self.distribution {
             Distribution::Uniform => random.u64(0..self.count),
-            Distribution::Zipfian => hash_rank(zipfian_rank(random.f64())) % self.count,
+            Distribution::Zipfian => scatter_zipf_rank(zipfian_rank(random.f64())) % self.count,
         }
     }
 }
 
 /// Builds a key from `prefix` and the zero-padded `number`.
-fn format_key(prefix: Prefix, number: u64) -> [u8; KEY_SIZE] {
+fn format_key(prefix: KeyNamePrefix, number: u64) -> [u8; KEY_SIZE] {
     let mut bytes = [b'0'; KEY_SIZE];
     bytes[..prefix.len()].copy_from_slice(prefix);
     let mut rest = number;
@@ -112,7 +112,7 @@ fn zipfian_rank(uniform: f64) -> u64 {
 }
 
 /// Hashes a rank with FNV-1a, as YCSB does, to scatter the hot keys.
-fn hash_rank(rank: u64) -> u64 {
+fn scatter_zipf_rank(rank: u64) -> u64 {
     const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
     const FNV_PRIME: u64 = 0x0100_0000_01B3;
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);

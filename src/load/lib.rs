@@ -33,7 +33,7 @@ use sunstar_client::core::Core;
 
 use client::Client;
 use data_types::DataTypeWorkload;
-use engine::Engine;
+use engine::BenchmarkRunner;
 use resp::RespClient;
 
 pub use keys::Distribution;
@@ -83,7 +83,7 @@ fn run_with_client<C: Client>(
     type_workload: Option<DataTypeWorkload>,
     keep_running: &mut dyn FnMut(Progress) -> bool,
 ) -> Result<Report, LoadError> {
-    let mut engine = Engine::<C>::connect(options, type_workload)?;
+    let mut engine = BenchmarkRunner::<C>::connect(options, type_workload)?;
     if options.preload && options.has_reads() {
         engine.preload();
     }

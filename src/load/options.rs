@@ -120,7 +120,7 @@ pub enum LoadError {
         seconds: u64,
         /// The protocol that was expected.
         protocol: Protocol,
-        /// A server's unexpected response, formatted as ` (text)`, or empty.
+        /// The error message's suffix: a server's unexpected response in parentheses after a space, or empty if none.
         complaint: String,
     },
 }

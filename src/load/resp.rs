@@ -59,7 +59,7 @@ pub(super) struct RespClient {
     backoff_until: Time,
     retry_queue: Vec<QueuedRetry>,
     /// Results produced locally instead of by a reply, such as timeouts.
-    local_results: VecDeque<Completion<'static>>,
+    results_without_reply: VecDeque<Completion<'static>>,
     /// The indexes of the links that have unprocessed replies.
     readable_links: Vec<usize>,
     io_actions: VecDeque<Action>,
@@ -96,7 +96,7 @@ impl Client for RespClient {
             probe_state: ProbeState::NeedsSend,
             backoff_until: Time(0),
             retry_queue: Vec::new(),
-            local_results: VecDeque::new(),
+            results_without_reply: VecDeque::new(),
             readable_links: Vec::new(),
             io_actions: VecDeque::new(),
             next_connection_id: 1,
@@ -137,7 +137,7 @@ impl Client for RespClient {
     }
 
     fn take_ended(&mut self) -> Option<CommandResult<'_>> {
-        if let Some(completion) = self.local_results.pop_front() {
+        if let Some(completion) = self.results_without_reply.pop_front() {
             return Some(CommandResult::Completed(completion));
         }
         let (at, ticket, reply) = self.next_reply()?;
@@ -145,7 +145,7 @@ impl Client for RespClient {
     }
 
     fn has_ended(&self) -> bool {
-        !self.local_results.is_empty()
+        !self.results_without_reply.is_empty()
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -316,7 +316,8 @@ impl RespClient {
     }
 
     fn complete_locally(&mut self, ticket: u64, outcome: Outcome<'static>) {
-        self.local_results.push_back(Completion { ticket, outcome, evidence: Evidence::default() });
+        let completion = Completion { ticket, outcome, evidence: Evidence::default() };
+        self.results_without_reply.push_back(completion);
     }
 
     /// Closes a connection whose server timed out or violated the protocol.
@@ -441,7 +442,7 @@ impl RespClient {
         if self.is_cluster {
             self.next_server += 1;
         }
-        // Back off, as an immediate retry would get the same reply, unless this reply has made the client ready.
+        // Wait before probing the server again, as it would reply the same. Not needed if the client just became ready.
         if !(is_first && self.is_ready) {
             self.back_off();
         }

@@ -12,7 +12,7 @@ const DEFAULT_RATE_PERCENTS: [u32; 9] = [5, 10, 25, 40, 50, 65, 80, 90, 100];
 
 /// The result of one open-loop run at a fixed rate.
 #[derive(Debug, Serialize)]
-pub(super) struct RateResult {
+pub(super) struct FixedRateRunResult {
     /// The requested rate, in commands per second.
     pub(super) rate: u64,
     #[serde(flatten)]
@@ -30,8 +30,8 @@ pub(super) fn sweep_rates(
     options: &LoadOptions,
     rates: &[u64],
     run: &mut dyn FnMut(&LoadOptions) -> Result<Report, String>,
-    on_results: &mut dyn FnMut(&[RateResult]) -> Result<(), String>,
-) -> Result<Vec<RateResult>, String> {
+    on_results: &mut dyn FnMut(&[FixedRateRunResult]) -> Result<(), String>,
+) -> Result<Vec<FixedRateRunResult>, String> {
     let (mut options, mut rates) = (options.clone(), rates.to_vec());
     let mut run = |options: &LoadOptions| match run(options)? {
         Report { ops: 0, first_failure: Some(failure), .. } => {
@@ -50,7 +50,7 @@ pub(super) fn sweep_rates(
     let mut points = Vec::new();
     for rate in rates {
         options.rate = Some(rate);
-        let point = RateResult { rate, report: run(&options)? };
+        let point = FixedRateRunResult { rate, report: run(&options)? };
         let is_behind = point.missed_target_rate();
         points.push(point);
         on_results(&points)?;
@@ -62,14 +62,14 @@ pub(super) fn sweep_rates(
     Ok(points)
 }
 
-impl RateResult {
+impl FixedRateRunResult {
     #[expect(clippy::cast_precision_loss, reason = "rates fit 52 bits")]
     fn missed_target_rate(&self) -> bool {
         self.report.ops_per_s < 0.9 * self.rate as f64
     }
 }
 
-impl fmt::Display for RateResult {
+impl fmt::Display for FixedRateRunResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { ops_per_s, p50_us, p99_us, p999_us, errors, unknown, .. } = self.report;
         let [p50, p99, p999] = [p50_us, p99_us, p999_us].map(micros_to_millis);

@@ -151,7 +151,7 @@ fn writes_on_a_lost_connection_are_unknown_and_not_retried() {
         history_path: Some(path.clone()),
         key_count: 50,
         in_flight: 12,
-        // A fixed rate sends 2,000 commands even on a slow machine, which exceeds the mock's per-connection limit.
+        // Fix the rate, so that even a slow machine sends 2,000 commands: more than the mock allows per connection.
         rate: Some(20_000),
         ..redis_options(&servers, Protocol::RespCluster)
     };

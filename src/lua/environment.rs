@@ -1,8 +1,9 @@
-//! The read-only globals and libraries that all runs share.
+//! The read-only globals and libraries that all script runs share.
 //!
-//! No field of these tables is ever removed: the collector would mark its key as dead, and `next` would show when.
+//! No field of these tables is ever removed. The garbage collector would mark the removed key as dead, so a script
+//! could tell from Lua's `next` when a collection ran.
 
-use crate::binding::{Heap, Root, Table, Value};
+use crate::binding::{GcRootIndex, Heap, Table, Value};
 use crate::libraries::{self, LibraryKind};
 
 /// The standard Lua globals that scripts may use, apart from the library tables.
@@ -12,21 +13,21 @@ const BASE_GLOBALS: &str = "_VERSION assert collectgarbage error gcinfo getmetat
 const LOG_LEVELS: [(&str, u8); 4] =
     [("LOG_DEBUG", 0), ("LOG_VERBOSE", 1), ("LOG_NOTICE", 2), ("LOG_WARNING", 3)];
 
-const REPLICATION_MODES: [(&str, u8); 5] =
+const SET_REPL_CONSTANTS: [(&str, u8); 5] =
     [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
 
 /// Strings interned permanently because most runs need them: common replies, and the field names checked in a result.
-const COMMON_STRINGS: &str = "OK ok err double big_number verbatim_string map set";
+const PREINTERNED_STRINGS: &str = "OK ok err double big_number verbatim_string map set";
 
 /// The Lua global tables for scripts, for loading function libraries, and for calling their functions.
 #[derive(Clone, Copy)]
 pub(crate) struct Environment {
-    pub(crate) script_globals: Root,
+    pub(crate) script_globals: GcRootIndex,
     /// The global table that a function library's top-level code sees while the library is loaded.
-    pub(crate) load_globals: Root,
-    pub(crate) function_globals: Root,
+    pub(crate) load_globals: GcRootIndex,
+    pub(crate) function_globals: GcRootIndex,
     /// The environment of a library's code: an empty table that forwards to `load_globals`, and later to `function_globals`.
-    pub(crate) globals_proxy: Root,
+    pub(crate) globals_proxy: GcRootIndex,
 }
 
 impl Environment {
@@ -45,18 +46,19 @@ impl Environment {
 
         let (load_globals, redis) =
             (heap.new_table(0, 0), builder.add_redis(&[LibraryKind::FunctionLoad]));
-        builder.freeze_with_fallback(redis, heap.rooted_value(Root::MISSING_GLOBAL));
+        let handler = heap.rooted_value(GcRootIndex::MISSING_GLOBAL_HANDLER);
+        builder.freeze_with_index_metamethod(redis, handler);
         builder.finish_globals(load_globals, redis);
 
         let globals_proxy = heap.new_table(0, 0);
-        builder.freeze_with_fallback(globals_proxy, Value::Table(load_globals));
+        builder.freeze_with_index_metamethod(globals_proxy, Value::Table(load_globals));
 
-        for word in COMMON_STRINGS.split(' ') {
-            heap.root(heap.string_value(word));
+        for word in PREINTERNED_STRINGS.split(' ') {
+            heap.add_gc_root(heap.string_value(word));
         }
         let [script_globals, load_globals, function_globals, globals_proxy] =
             [script_globals, load_globals, function_globals, globals_proxy]
-                .map(|table| heap.root(Value::Table(table)));
+                .map(|table| heap.add_gc_root(Value::Table(table)));
         Self { script_globals, load_globals, function_globals, globals_proxy }
     }
 }
@@ -100,13 +102,13 @@ impl<'v> GlobalsBuilder<'v> {
         for (name, value) in libraries.iter().copied().chain(base) {
             self.set(globals, name, value);
         }
-        self.set(globals, "pcall", self.heap.rooted_value(Root::PCALL));
+        self.set(globals, "pcall", self.heap.rooted_value(GcRootIndex::PCALL));
         self.set(globals, "_G", Value::Table(globals));
         globals
     }
 
     fn add_redis(&self, groups: &[LibraryKind]) -> Table<'v> {
-        let modes = REPLICATION_MODES.into_iter().filter(|_| groups.contains(&LibraryKind::Redis));
+        let modes = SET_REPL_CONSTANTS.into_iter().filter(|_| groups.contains(&LibraryKind::Redis));
         let redis = self.heap.new_table(0, LOG_LEVELS.len());
         for (name, number) in modes.chain(LOG_LEVELS) {
             self.set(redis, name, Value::Number(number.into()));
@@ -123,11 +125,12 @@ impl<'v> GlobalsBuilder<'v> {
         redis.freeze();
         self.set(globals, "redis", Value::Table(redis));
         self.set(globals, "server", Value::Table(redis));
-        self.freeze_with_fallback(globals, self.heap.rooted_value(Root::MISSING_GLOBAL));
+        let handler = self.heap.rooted_value(GcRootIndex::MISSING_GLOBAL_HANDLER);
+        self.freeze_with_index_metamethod(globals, handler);
     }
 
     /// Gives a table an `__index` and freezes it.
-    fn freeze_with_fallback(&self, table: Table<'v>, index: Value<'v>) {
+    fn freeze_with_index_metamethod(&self, table: Table<'v>, index: Value<'v>) {
         let metatable = self.heap.new_table(0, 1);
         self.set(metatable, "__index", index);
         metatable.freeze();
@@ -140,6 +143,6 @@ impl<'v> GlobalsBuilder<'v> {
     }
 
     fn set(&self, table: Table<'v>, name: &str, value: Value<'v>) {
-        self.heap.set(table, self.heap.string_value(name), value);
+        self.heap.set_table_entry(table, self.heap.string_value(name), value);
     }
 }

@@ -1,17 +1,19 @@
 //! One Lua state: compiles and caches chunks, runs them within the limits, and frees their garbage.
 
-use crate::binding::{ExitStatus, Heap, Root, RunOutcome, ScriptBudget, State, Value, meter};
+use crate::binding::{
+    ExitStatus, GcRootIndex, Heap, RunOutcome, ScriptBudget, State, Value, meter,
+};
 use crate::chunks::{ChunkCache, ChunkKind};
 use crate::environment::Environment;
 use crate::libraries::{CallBuffers, LibraryState};
-use crate::native::{CostModel, Error, Meter, Result, until_nul};
-use crate::{Host, Invocation, Library, OverLimit, Source, reply, sha1_hex, shebang};
+use crate::native::{CostModel, Error, MeteredHeap, Result, until_nul};
+use crate::{Host, Library, LimitExceeded, ScriptInvocation, Source, reply, sha1_hex, shebang};
 
 /// The resource limits of a script run. Compiling has a separate budget, because a cached chunk skips it.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
-    /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`Invocation`] has its own limit.
-    pub(crate) load_work: usize,
+    /// The instruction limit of a library's top level in `FUNCTION LOAD`. An [`ScriptInvocation`] has its own limit.
+    pub(crate) load_instructions: usize,
     pub(crate) compile_work_max: usize,
     pub(crate) memory_max: usize,
     /// Whether garbage is collected. If so, `memory_max` limits live data, and twice as much is allowed between
@@ -25,7 +27,7 @@ pub(crate) struct Limits {
 const MEMORY_MAX: usize = 64 << 20;
 
 pub(crate) const DEFAULT_LIMITS: Limits = Limits {
-    load_work: 50_000_000,
+    load_instructions: 50_000_000,
     compile_work_max: 25_000_000,
     memory_max: MEMORY_MAX,
     collects_garbage: false,
@@ -33,7 +35,7 @@ pub(crate) const DEFAULT_LIMITS: Limits = Limits {
 };
 
 /// With garbage collection, a script's memory limit is raised by this multiple of the size of its keys and arguments.
-const ARGUMENT_MEMORY_FACTOR: usize = 3;
+const MEMORY_PER_ARGUMENT_BYTE: usize = 3;
 
 /// The memory overhead of each key or argument, in bytes.
 const ARGUMENT_OVERHEAD: usize = 64;
@@ -44,7 +46,8 @@ const BUFFER_CAPACITY_MAX: usize = 16 << 10;
 /// The minimum bytes of garbage that trigger a collection between runs.
 const GC_THRESHOLD_BYTES: usize = 256 << 10;
 
-/// The bytes of garbage above which the Lua state is replaced, because a collection only halves its stacks and buffers.
+/// With more bytes of garbage than this, the Lua state is recreated instead of collected, because one collection would
+/// only shrink its grown stacks and buffers by half.
 const GARBAGE_BYTES_MAX: usize = 16 << 20;
 
 /// The length in bytes to which a script's error message is truncated.
@@ -57,7 +60,7 @@ pub(crate) struct Interpreter {
     live_bytes: usize,
     /// The instruction budget that the last script had left, and the memory that it requested.
     #[cfg(test)]
-    pub(crate) last_meter_reading: (i64, i64),
+    pub(crate) last_script_meter_reading: (i64, i64),
     environment: Environment,
     buffers: CallBuffers,
     state: State,
@@ -72,7 +75,7 @@ impl Interpreter {
             chunks: ChunkCache::new(state.heap()),
             live_bytes: state.used_memory(),
             #[cfg(test)]
-            last_meter_reading: (0, 0),
+            last_script_meter_reading: (0, 0),
             buffers: CallBuffers::default(),
             state,
         }
@@ -80,9 +83,9 @@ impl Interpreter {
 
     pub(crate) fn run(
         &mut self,
-        invocation: &Invocation,
+        invocation: &ScriptInvocation,
         host: &mut dyn Host,
-    ) -> std::result::Result<Vec<u8>, OverLimit> {
+    ) -> Result<Vec<u8>, LimitExceeded> {
         let result = self.execute(invocation, host);
         let result = result.or_else(|fault| {
             self.to_error(fault, invocation.work_max)
@@ -92,26 +95,23 @@ impl Interpreter {
         result
     }
 
-    pub(crate) fn check_syntax(&mut self, source: &[u8]) -> std::result::Result<(), String> {
+    pub(crate) fn check_syntax(&mut self, source: &[u8]) -> Result<(), String> {
         let result = self.get_or_compile(Source::Borrowed(source), ChunkKind::Script).map(drop);
         self.clean_up_and_report(result)
     }
 
-    pub(crate) fn describe_library(
-        &mut self,
-        source: &[u8],
-    ) -> std::result::Result<Library, String> {
+    pub(crate) fn describe_library(&mut self, source: &[u8]) -> Result<Library, String> {
         let name = shebang::library_name(source)?;
         let result =
             self.get_or_compile(Source::Borrowed(source), ChunkKind::Library).and_then(|chunk| {
-                let Limits { load_work: work, memory_max: memory, collects_garbage, .. } =
-                    self.limits;
+                let Limits { memory_max: memory, collects_garbage, .. } = self.limits;
+                let instructions = self.limits.load_instructions;
                 // This runs outside the replicated log, so the newest metering rules apply.
                 let cost_model = CostModel { collects_garbage, meters_all_bytes: true };
-                let terms = ScriptBudget { instructions: work, memory, meters_all_bytes: true };
+                let terms = ScriptBudget { instructions, memory, meters_all_bytes: true };
                 let run = &mut LibraryState::new(cost_model, &mut self.buffers, None, 0);
                 let globals = self.environment;
-                self.state.begin_generation();
+                self.state.begin_gc_generation();
                 let loaded =
                     self.state.load(terms, run, chunk, globals.load_globals, globals.globals_proxy);
                 check_library_loaded(&loaded, cost_model)?;
@@ -124,7 +124,7 @@ impl Interpreter {
         Ok(Library { name, functions })
     }
 
-    fn execute(&mut self, invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>> {
+    fn execute(&mut self, invocation: &ScriptInvocation, host: &mut dyn Host) -> Result<Vec<u8>> {
         let kind =
             if invocation.function.is_some() { ChunkKind::Library } else { ChunkKind::Script };
         let chunk = self.get_or_compile(invocation.source, kind)?;
@@ -138,9 +138,9 @@ impl Interpreter {
             &mut LibraryState::new(cost_model, &mut self.buffers, Some(host), invocation.seed);
         run.instruction_limit = budget.instructions as u64;
 
-        state.begin_generation();
-        let input =
-            [invocation.keys, invocation.args].map(|it| new_rooted_string_array(state.heap(), it));
+        state.begin_gc_generation();
+        let input = [invocation.keys, invocation.args]
+            .map(|it| new_gc_rooted_string_array(state.heap(), it));
         let mut name = None;
         let outcome = if let Some(wanted) = invocation.function {
             let loaded =
@@ -152,7 +152,7 @@ impl Interpreter {
         } else {
             state.eval(budget, run, chunk, globals.script_globals, input)
         };
-        let meter = &Meter::new(outcome.heap, cost_model);
+        let meter = &MeteredHeap::new(outcome.heap, cost_model);
         match outcome.exit_status {
             ExitStatus::Returned => {
                 let reply_max = run.reply_bytes_max().unwrap_or(invocation.reply_bytes_max);
@@ -171,32 +171,30 @@ impl Interpreter {
         }
     }
 
-    fn memory_max(&self, invocation: &Invocation) -> usize {
+    fn memory_max(&self, invocation: &ScriptInvocation) -> usize {
         let all = invocation.keys.iter().chain(invocation.args);
         let bytes: usize = all.map(|it| it.len() + ARGUMENT_OVERHEAD).sum();
         self.limits.memory_max
-            + if self.limits.collects_garbage { ARGUMENT_MEMORY_FACTOR * bytes } else { 0 }
+            + if self.limits.collects_garbage { MEMORY_PER_ARGUMENT_BYTE * bytes } else { 0 }
     }
 
-    fn get_or_compile(&mut self, source: Source, kind: ChunkKind) -> Result<Root> {
+    fn get_or_compile(&mut self, source: Source, kind: ChunkKind) -> Result<GcRootIndex> {
         self.chunks.find(source, kind).map_or_else(|| self.compile(source.bytes(), kind), Ok)
     }
 
-    fn compile(&mut self, source: &[u8], kind: ChunkKind) -> Result<Root> {
-        let (wrong_shebang, name, action) = match kind {
-            ChunkKind::Script => (
-                shebang::flags_of(source).err(),
-                c"@user_script",
-                "compiling script (new function)",
-            ),
-            ChunkKind::Library => {
-                (shebang::library_name(source).err(), c"@user_function", "compiling function")
-            }
+    fn compile(&mut self, source: &[u8], kind: ChunkKind) -> Result<GcRootIndex> {
+        let wrong_shebang = match kind {
+            ChunkKind::Script => shebang::flags_of(source).err(),
+            ChunkKind::Library => shebang::library_name(source).err(),
+        };
+        let (name, action) = match kind {
+            ChunkKind::Script => (c"@user_script", "compiling script (new function)"),
+            ChunkKind::Library => (c"@user_function", "compiling function"),
         };
         if let Some(text) = wrong_shebang {
             return Err(Error::Redis(text));
         }
-        // All cluster versions share the cached chunks, so compiling uses the oldest metering rules.
+        // Compiled scripts are cached across cluster versions, so always count compilation work as the oldest one does.
         let (instructions, memory) = (self.limits.compile_work_max, self.limits.memory_max);
         let budget = ScriptBudget { instructions, memory, meters_all_bytes: false };
         let RunOutcome { heap, exit_status, value, .. } =
@@ -213,9 +211,10 @@ impl Interpreter {
     }
 
     /// Cleans up after compiling or describing a source, and converts any error to text.
-    fn clean_up_and_report<T>(&mut self, result: Result<T>) -> std::result::Result<T, String> {
-        let explain = |fault| self.to_error(fault, self.limits.load_work);
-        let result = result.map_err(|fault| explain(fault).unwrap_or_else(OverLimit::into_text));
+    fn clean_up_and_report<T>(&mut self, result: Result<T>) -> Result<T, String> {
+        let explain = |fault| self.to_error(fault, self.limits.load_instructions);
+        let result =
+            result.map_err(|fault| explain(fault).unwrap_or_else(LimitExceeded::into_text));
         self.clean_up_after_run();
         result
     }
@@ -224,14 +223,14 @@ impl Interpreter {
     fn clean_up_after_run(&mut self) {
         #[cfg(test)]
         {
-            // Charge for one table lookup first, because the instruction counts recorded for the tests include it.
+            // The tests' expected instruction counts include one extra table lookup, so charge it before reading the meter.
             meter::charge_lookup();
-            self.last_meter_reading =
-                (meter::current_reading().remaining_work, meter::current_reading().memory);
+            let reading = meter::read_meter();
+            self.last_script_meter_reading = (reading.instructions_left, reading.memory_used);
         }
         self.buffers.clear(BUFFER_CAPACITY_MAX);
         let is_bloated = self.garbage_bytes() > GARBAGE_BYTES_MAX;
-        self.state.end_generation(!is_bloated);
+        self.state.end_gc_generation(!is_bloated);
         if is_bloated {
             // Collect incrementally first, because closing a Lua state cannot yield.
             if self.limits.collects_garbage {
@@ -249,7 +248,7 @@ impl Interpreter {
     }
 
     /// Converts a script's error to the message for its client, or to the limit that the script exceeded.
-    fn to_error(&self, fault: Error, work_max: usize) -> std::result::Result<String, OverLimit> {
+    fn to_error(&self, fault: Error, work_max: usize) -> Result<String, LimitExceeded> {
         let exceeded =
             |limit| format!("ERR Script exceeded the limit of {limit}: do less in each call");
         match fault {
@@ -259,13 +258,13 @@ impl Interpreter {
             Error::LimitReached(ExitStatus::OutOfMemory) => {
                 let Limits { collects_garbage, memory_max, .. } = self.limits;
                 let bytes =
-                    if collects_garbage { meter::current_reading().memory_max } else { memory_max };
-                Err(OverLimit::Memory(exceeded(format!("{} MiB of memory", bytes >> 20))))
+                    if collects_garbage { meter::read_meter().memory_max } else { memory_max };
+                Err(LimitExceeded::Memory(exceeded(format!("{} MiB of memory", bytes >> 20))))
             }
             Error::LimitReached(_) => {
-                Err(OverLimit::Work(exceeded(format!("{work_max} instructions"))))
+                Err(LimitExceeded::Instructions(exceeded(format!("{work_max} instructions"))))
             }
-            Error::ReplyTooLong(bytes) => Err(OverLimit::Reply(format!(
+            Error::ReplyTooLong(bytes) => Err(LimitExceeded::ReplySize(format!(
                 "ERR Script reply would exceed {bytes} bytes: return less in each call"
             ))),
         }
@@ -276,13 +275,13 @@ fn load_error(action: &str, cause: &[u8]) -> Error {
     Error::Redis(format!("ERR Error {action}: {}", String::from_utf8_lossy(cause)))
 }
 
-fn new_rooted_string_array(heap: Heap, strings: &[&[u8]]) -> Root {
+fn new_gc_rooted_string_array(heap: Heap, strings: &[&[u8]]) -> GcRootIndex {
     let table = heap.new_table(strings.len(), 0);
     for (string, index) in strings.iter().zip(1..) {
-        heap.set_element(table, index, heap.string_value(string));
+        heap.set_table_element(table, index, heap.string_value(string));
         sunstar_meter::tick(string.len() as u64 / 16);
     }
-    heap.root(Value::Table(table))
+    heap.add_gc_root(Value::Table(table))
 }
 
 /// Fails unless a function library's top-level code ran to completion without an error.
@@ -290,7 +289,7 @@ fn check_library_loaded(outcome: &RunOutcome, cost_model: CostModel) -> Result<(
     match outcome.exit_status {
         ExitStatus::Returned => Ok(()),
         ExitStatus::Failed => {
-            let meter = &Meter::new(outcome.heap, cost_model);
+            let meter = &MeteredHeap::new(outcome.heap, cost_model);
             Err(load_error("registering functions", &error_message(meter, outcome.value)?))
         }
         limit => Err(Error::LimitReached(limit)),
@@ -298,11 +297,11 @@ fn check_library_loaded(outcome: &RunOutcome, cost_model: CostModel) -> Result<(
 }
 
 /// Returns the text of an error that the script did not catch.
-fn error_message<'v>(meter: &Meter<'v>, error: Value<'v>) -> Result<Vec<u8>> {
+fn error_message<'v>(meter: &MeteredHeap<'v>, error: Value<'v>) -> Result<Vec<u8>> {
     let Value::Table(table) = error else {
         return Ok([b"ERR ", truncate_message(meter.heap.stringify(error).bytes())].concat());
     };
-    let text = meter.to_text(table.get(meter.heap.string_value("err")))?;
+    let text = meter.coerce_to_string(table.get(meter.heap.string_value("err")))?;
     Ok(text.map_or(&b"ERR unknown error"[..], truncate_message).to_vec())
 }
 
@@ -313,7 +312,7 @@ fn truncate_message(text: &[u8]) -> &[u8] {
 #[cfg(test)]
 impl Interpreter {
     pub(crate) const fn work_max(&self) -> usize {
-        self.limits.load_work
+        self.limits.load_instructions
     }
 
     pub(crate) fn enable_gc_stress(&mut self) {

@@ -1,6 +1,6 @@
 //! Lua 5.1 with the scripting interface of Redis 7.4, for a replicated state machine.
 //!
-//! A run is a pure function of its [`Invocation`] and the [`Host`]'s replies. Its calls, its reply and the point at
+//! A run is a pure function of its [`ScriptInvocation`] and the [`Host`]'s replies. Its calls, its reply and the point at
 //! which it reaches a limit do not depend on earlier runs, addresses, the processor or the C library.
 //!
 //! ```text
@@ -35,7 +35,7 @@ use sunstar_base::sources::Name;
 
 /// The server, as a script sees it. Its methods must not call [`run`], [`check_syntax`] or [`describe_library`].
 pub trait Host {
-    /// Executes a command and returns its cost against [`Invocation::work_max`]. Exceeding that limit ends the script.
+    /// Executes a command and returns its cost against [`ScriptInvocation::work_max`]. Exceeding that limit ends the script.
     ///
     /// `args` begins with the name in upper case. `reply` is empty and takes one reply in stored RESP3.
     fn call(&mut self, args: &[&[u8]], reply: &mut Vec<u8>) -> u64;
@@ -51,12 +51,13 @@ pub trait Host {
     /// If it is not a valid command. The text begins with its code.
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String>;
 
-    /// Returns the pending increase of the script's limits. Called after each command if garbage collection is enabled.
-    fn take_credit(&mut self) -> Option<LimitIncrease> {
+    /// Takes the extra instructions and memory granted to the script for data that its commands read or removed. Called
+    /// after each command if garbage collection is enabled.
+    fn take_credit(&mut self) -> Option<ScriptLimitIncrease> {
         None
     }
 
-    /// Returns an updated [`Invocation::reply_bytes_max`], which may have grown with the data read. Called when the script
+    /// Returns an updated [`ScriptInvocation::reply_bytes_max`], which may have grown with the data read. Called when the script
     /// returns.
     fn reply_max(&self) -> Option<usize> {
         None
@@ -72,19 +73,19 @@ pub trait Host {
         false
     }
 
-    /// Returns whether `redis.log` is enabled. Cluster version 4 disables it in speculative runs with guessed replies.
+    /// Whether `redis.log` is enabled. Cluster version 4 mutes it while a script runs on guesses of other slots' replies.
     fn logs(&self) -> bool {
         true
     }
 }
 
-/// An increase of a script's limits, granted for the data that it has read or removed.
+/// Extra instructions and memory that a script may use, in proportion to the data that it has read or removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LimitIncrease {
+pub struct ScriptLimitIncrease {
     /// The additional instructions that the script may execute.
-    pub work: u64,
+    pub extra_instructions: u64,
     /// The additional bytes of memory that the script may hold.
-    pub memory: u64,
+    pub extra_memory: u64,
 }
 
 /// The text of a script or library.
@@ -93,7 +94,7 @@ pub enum Source<'a> {
     /// A borrowed source, which is hashed and compared to find its compiled chunk.
     Borrowed(&'a [u8]),
     /// A shared source, whose compiled chunk is found by address on later calls.
-    Shared(&'a Rc<[u8]>),
+    RefCounted(&'a Rc<[u8]>),
 }
 
 impl<'a> Source<'a> {
@@ -101,14 +102,14 @@ impl<'a> Source<'a> {
     pub fn bytes(self) -> &'a [u8] {
         match self {
             Self::Borrowed(bytes) => bytes,
-            Self::Shared(bytes) => bytes,
+            Self::RefCounted(bytes) => bytes,
         }
     }
 }
 
 /// One call of a script or function.
 #[derive(Clone, Copy, Debug)]
-pub struct Invocation<'a> {
+pub struct ScriptInvocation<'a> {
     /// The script's source, or the library's if `function` is set.
     pub source: Source<'a>,
     /// The case-insensitive name of the function to call after the library's top level has run.
@@ -121,7 +122,7 @@ pub struct Invocation<'a> {
     pub seed: u64,
     /// The size limit of the script's reply, in bytes.
     pub reply_bytes_max: usize,
-    /// The instruction limit, at about 5 ns each. The enclosing call's meter may end the script sooner.
+    /// The most instructions (about 5 ns each) that a script may run. The calling command's limit may stop it sooner.
     pub work_max: usize,
     /// Whether garbage is collected during the run, so the memory limit applies to live data instead of all allocations.
     pub collects_garbage: bool,
@@ -129,19 +130,19 @@ pub struct Invocation<'a> {
 
 /// A limit that a script has exceeded, with its error message. The script's commands are not rolled back by this crate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OverLimit {
+pub enum LimitExceeded {
     /// The script exceeded its instruction limit.
-    Work(String),
+    Instructions(String),
     /// The script exceeded its memory limit.
     Memory(String),
     /// The script's reply exceeded its size limit.
-    Reply(String),
+    ReplySize(String),
 }
 
-impl OverLimit {
+impl LimitExceeded {
     /// Returns the error message, starting with its Redis error code.
     pub fn into_text(self) -> String {
-        let (Self::Work(text) | Self::Memory(text) | Self::Reply(text)) = self;
+        let (Self::Instructions(text) | Self::Memory(text) | Self::ReplySize(text)) = self;
         text
     }
 }
@@ -170,12 +171,13 @@ pub struct Function {
 const IDLE_INTERPRETERS_MAX: usize = 32;
 
 thread_local! {
-    /// The idle interpreters, indexed by garbage collection and clock support. A suspended script keeps its interpreter.
+    /// The idle interpreters: one pool for each combination of `collects_garbage` and `has_os_clock`. A suspended
+    /// script keeps its interpreter.
     #[expect(clippy::vec_box, reason = "one is taken out for each call, and is large")]
     static SPARE: RefCell<[Vec<Box<Interpreter>>; 4]> = RefCell::default();
 }
 
-const NEWEST_LIMITS: Limits =
+const LATEST_VERSION_LIMITS: Limits =
     Limits { collects_garbage: true, has_os_clock: true, ..DEFAULT_LIMITS };
 
 fn with_interpreter<T>(limits: Limits, work: impl FnOnce(&mut Interpreter) -> T) -> T {
@@ -196,11 +198,11 @@ pub fn close_interpreters() {
     SPARE.take();
 }
 
-/// Runs a script or function as part of the meter's current call, and returns its reply or error in stored RESP3.
+/// Runs a script or function within the current command's work limit. Returns its reply or error in stored RESP3.
 ///
 /// # Errors
-/// If it reaches a limit.
-pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, OverLimit> {
+/// If the script reaches a resource limit.
+pub fn run(invocation: &ScriptInvocation, host: &mut dyn Host) -> Result<Vec<u8>, LimitExceeded> {
     let (collects_garbage, has_os_clock) = (invocation.collects_garbage, host.follows_redis_7_4());
     let limits = Limits { collects_garbage, has_os_clock, ..DEFAULT_LIMITS };
     with_interpreter(limits, |interpreter| interpreter.run(invocation, host))
@@ -211,7 +213,7 @@ pub fn run(invocation: &Invocation, host: &mut dyn Host) -> Result<Vec<u8>, Over
 /// # Errors
 /// If its shebang or syntax is wrong.
 pub fn check_syntax(source: &[u8]) -> Result<(), String> {
-    with_interpreter(NEWEST_LIMITS, |interpreter| interpreter.check_syntax(source))
+    with_interpreter(LATEST_VERSION_LIMITS, |interpreter| interpreter.check_syntax(source))
 }
 
 /// Runs a library's top level, for `FUNCTION LOAD`.
@@ -220,7 +222,7 @@ pub fn check_syntax(source: &[u8]) -> Result<(), String> {
 /// If it does not compile, fails, or registers nothing.
 pub fn describe_library(source: &[u8]) -> Result<Library, String> {
     sunstar_meter::begin_call(u64::MAX);
-    with_interpreter(NEWEST_LIMITS, |interpreter| interpreter.describe_library(source))
+    with_interpreter(LATEST_VERSION_LIMITS, |interpreter| interpreter.describe_library(source))
 }
 
 /// Returns the name of a script: its SHA-1 digest in lower case.

@@ -6,7 +6,8 @@
 use std::cell::Cell;
 
 use crate::binding::{
-    ExitStatus, Heap, LuaString, NativeResult, NativeStatus, ResultCount, Table, Value, meter,
+    ExitStatus, Heap, LuaString, NativeCallStatus, NativeResult, ReturnValueCount, Table, Value,
+    meter,
 };
 use crate::number;
 
@@ -17,15 +18,15 @@ pub(crate) const RETURN_VALUES_MAX: usize = 8000;
 const PENDING_WORK_MAX: usize = 600;
 
 /// The cap on a single charge: far above any limit, yet safe from overflow.
-const SINGLE_CHARGE_MAX: usize = 1 << 40;
+const WORK_PER_CHARGE_MAX: usize = 1 << 40;
 
-/// With garbage collection, strings longer than this cost less per byte, as in `bucket_of` of `vm/strings.h`.
+/// If garbage collection is on, scripts are charged less per byte for longer strings (`bucket_of` in `vm/strings.h`).
 const SHORT_STRING_BYTES_MAX: usize = 256;
 
-/// A string's bytes beyond this length cost twice as much, as in `bucket_of` of `vm/strings.h`.
+/// Scripts are charged double for each byte of a string past this length, as in `bucket_of` of `vm/strings.h`.
 const CACHED_STRING_BYTES_MAX: usize = 1 << 20;
 
-pub(crate) type Result<T = ResultCount> = std::result::Result<T, Error>;
+pub(crate) type Result<T = ReturnValueCount, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug)]
 pub(crate) enum Error {
@@ -35,7 +36,7 @@ pub(crate) enum Error {
     BadArgument(usize, String),
     /// A Redis error reply, starting with its error code.
     Redis(String),
-    /// The value that [`Meter::throw`] has pushed is raised as it is.
+    /// The value that [`MeteredHeap::throw_error`] has pushed is raised as it is.
     Thrown,
     LimitReached(ExitStatus),
     /// The script's reply would exceed the given number of bytes.
@@ -55,31 +56,32 @@ impl From<String> for Error {
 }
 
 /// Creates and reads Lua values, charging the work and memory to the script.
-pub(crate) struct Meter<'v> {
+pub(crate) struct MeteredHeap<'v> {
     pub(crate) heap: Heap<'v>,
     /// The work and memory charges not yet passed to the interpreter.
     pending_charges: Cell<(usize, usize)>,
     cost_model: CostModel,
 }
 
-/// The cluster version's switches that determine what library functions charge.
+/// The rules, set by the cluster version, for how much Lua library functions count against a script's limits.
 #[derive(Clone, Copy)]
 pub(crate) struct CostModel {
     pub(crate) collects_garbage: bool,
     pub(crate) meters_all_bytes: bool,
 }
 
-impl<'v> Meter<'v> {
+impl<'v> MeteredHeap<'v> {
     pub(crate) const fn new(heap: Heap<'v>, cost_model: CostModel) -> Self {
         Self { heap, pending_charges: Cell::new((0, 0)), cost_model }
     }
 
     #[inline]
     pub(crate) fn charge(&self, work: usize, memory: usize) -> Result<()> {
-        self.add_charge(work.min(SINGLE_CHARGE_MAX) + memory.min(SINGLE_CHARGE_MAX) / 8, memory)
+        let work = work.min(WORK_PER_CHARGE_MAX) + memory.min(WORK_PER_CHARGE_MAX) / 8;
+        self.charge_work_and_memory(work, memory)
     }
 
-    pub(crate) fn charge_since_v5(&self, work: usize) -> Result<()> {
+    pub(crate) fn charge_work_from_version_5(&self, work: usize) -> Result<()> {
         if self.cost_model.meters_all_bytes { self.charge(work, 0) } else { Ok(()) }
     }
 
@@ -87,23 +89,23 @@ impl<'v> Meter<'v> {
     #[inline]
     pub(crate) fn charge_copy(&self, work: usize, bytes: usize) -> Result<()> {
         if self.cost_model.collects_garbage && bytes > SHORT_STRING_BYTES_MAX {
-            self.charge_since_v5(bytes.saturating_sub(CACHED_STRING_BYTES_MAX) / 32)?;
-            self.add_charge(60 + bytes.min(SINGLE_CHARGE_MAX) / 32, bytes)
+            self.charge_work_from_version_5(bytes.saturating_sub(CACHED_STRING_BYTES_MAX) / 32)?;
+            self.charge_work_and_memory(60 + bytes.min(WORK_PER_CHARGE_MAX) / 32, bytes)
         } else {
             self.charge(work, bytes)
         }
     }
 
-    /// Charges for copying a string into the script's reply. Free in interpreters without garbage collection, whose
-    /// replies are always short.
+    /// Charges the script's budget for copying `bytes` into its reply. Nothing is charged if the interpreter runs
+    /// without garbage collection, because replies are always short in that mode.
     pub(crate) fn charge_reply(&self, bytes: usize) -> Result<()> {
         if self.cost_model.collects_garbage { self.charge_copy(0, bytes) } else { Ok(()) }
     }
 
     #[inline]
-    fn add_charge(&self, work: usize, memory: usize) -> Result<()> {
+    fn charge_work_and_memory(&self, work: usize, memory: usize) -> Result<()> {
         let pending = self.pending_charges.take();
-        let pending = (pending.0 + work, pending.1 + memory.min(SINGLE_CHARGE_MAX));
+        let pending = (pending.0 + work, pending.1 + memory.min(WORK_PER_CHARGE_MAX));
         if pending.0 < PENDING_WORK_MAX {
             self.pending_charges.set(pending);
             return Ok(());
@@ -112,7 +114,7 @@ impl<'v> Meter<'v> {
     }
 
     /// Appends `bytes` to a buffer whose size the script controls.
-    pub(crate) fn append(&self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
+    pub(crate) fn charge_and_append(&self, buffer: &mut Vec<u8>, bytes: &[u8]) -> Result<()> {
         self.charge_copy(2, bytes.len())?;
         buffer.extend_from_slice(bytes);
         Ok(())
@@ -120,7 +122,7 @@ impl<'v> Meter<'v> {
 
     #[inline]
     pub(crate) fn new_string(&self, bytes: impl AsRef<[u8]>) -> Result<Value<'v>> {
-        Ok(Value::String(self.intern(bytes.as_ref())?))
+        Ok(Value::String(self.intern_string(bytes.as_ref())?))
     }
 
     pub(crate) fn new_table(&self) -> Result<Table<'v>> {
@@ -131,11 +133,11 @@ impl<'v> Meter<'v> {
     /// Creates the table `{name = value}`.
     pub(crate) fn single_field_table(&self, name: &str, value: Value<'v>) -> Result<Value<'v>> {
         let table = self.new_table()?;
-        self.set_entry(table, self.new_string(name)?, value)?;
+        self.set_table_entry(table, self.new_string(name)?, value)?;
         Ok(Value::Table(table))
     }
 
-    pub(crate) fn set_entry(
+    pub(crate) fn set_table_entry(
         &self,
         table: Table<'v>,
         key: Value<'v>,
@@ -143,33 +145,33 @@ impl<'v> Meter<'v> {
     ) -> Result<()> {
         self.charge(20, 80)?;
         match key {
-            Value::Nil => return Err(self.throw(self.new_string("table index is nil")?)),
+            Value::Nil => return Err(self.throw_error(self.new_string("table index is nil")?)),
             Value::Number(key) if key.is_nan() => {
-                return Err(self.throw(self.new_string("table index is NaN")?));
+                return Err(self.throw_error(self.new_string("table index is NaN")?));
             }
-            key => self.heap.set(table, key, value),
+            key => self.heap.set_table_entry(table, key, value),
         }
         Ok(())
     }
 
     #[inline]
-    pub(crate) fn set_element(
+    pub(crate) fn set_table_element(
         &self,
         table: Table<'v>,
         index: usize,
         value: Value<'v>,
     ) -> Result<()> {
         self.charge(15, 32)?;
-        self.heap.set_element(table, index, value);
+        self.heap.set_table_element(table, index, value);
         Ok(())
     }
 
-    pub(crate) fn get_field(&self, table: Table<'v>, name: &str) -> Result<Value<'v>> {
+    pub(crate) fn get_table_field(&self, table: Table<'v>, name: &str) -> Result<Value<'v>> {
         self.charge(20, 0)?;
         Ok(table.get(self.heap.string_value(name)))
     }
 
-    pub(crate) fn get_element(&self, table: Table<'v>, index: usize) -> Result<Value<'v>> {
+    pub(crate) fn get_table_element(&self, table: Table<'v>, index: usize) -> Result<Value<'v>> {
         self.charge(20, 0)?;
         Ok(table.get(number::count_to_value(index)))
     }
@@ -181,12 +183,12 @@ impl<'v> Meter<'v> {
     }
 
     /// Returns a string, or a number converted to one.
-    pub(crate) fn to_text(&self, value: Value<'v>) -> Result<Option<&'v [u8]>> {
+    pub(crate) fn coerce_to_string(&self, value: Value<'v>) -> Result<Option<&'v [u8]>> {
         Ok(match value {
             Value::String(text) => Some(text.bytes()),
             Value::Number(number) => {
                 self.charge(number::format_cost(number), 0)?;
-                Some(number::with_number_text(number, |text| self.intern(text))?.bytes())
+                Some(number::with_number_text(number, |text| self.intern_string(text))?.bytes())
             }
             _ => None,
         })
@@ -195,43 +197,43 @@ impl<'v> Meter<'v> {
     /// Returns a number, or a string converted to one.
     pub(crate) fn to_number(&self, value: Value<'v>) -> Result<Option<f64>> {
         let Value::String(text) = value else { return Ok(number::as_number(value)) };
-        self.charge(number::parse_cost(text.bytes().len()), 0)?;
+        self.charge(number::numeral_parsing_cost(text.bytes().len()), 0)?;
         Ok(text.to_number())
     }
 
     #[inline]
-    pub(crate) fn push_results(&self, values: impl IntoIterator<Item = Value<'v>>) -> ResultCount {
-        ResultCount(values.into_iter().map(|value| self.heap.push(value)).count())
+    pub(crate) fn push_results(
+        &self,
+        values: impl IntoIterator<Item = Value<'v>>,
+    ) -> ReturnValueCount {
+        ReturnValueCount(values.into_iter().map(|value| self.heap.push(value)).count())
     }
 
     /// Pushes `value` as the error that a library function raises.
-    pub(crate) fn throw(&self, value: Value<'v>) -> Error {
+    pub(crate) fn throw_error(&self, value: Value<'v>) -> Error {
         self.heap.push(value);
         Error::Thrown
     }
 
-    /// Pushes a library function's error, if any, and returns its status with the pending charges.
+    /// Ends a library function's call: pushes any error, and returns the status with the work and memory to charge.
     #[inline]
     pub(crate) fn finish_call(&self, result: Result) -> NativeResult {
         let (status, count) = match result {
-            Ok(returned) => (NativeStatus::Returned(returned), returned.0),
+            Ok(returned) => (NativeCallStatus::Returned(returned), returned.0),
             Err(fault) => (self.push_error(fault), 1),
         };
         let (work, memory_used) = self.pending_charges.take();
-        NativeResult { work_used: work + 10 * count, memory_used, status }
+        NativeResult { instructions_used: work + 10 * count, memory_used, status }
     }
 
-    fn push_error(&self, fault: Error) -> NativeStatus {
+    fn push_error(&self, fault: Error) -> NativeCallStatus {
+        use NativeCallStatus::{ArgumentError, ErrorMessage, Thrown};
         let (status, value) = match fault {
-            Error::Message(text) => (NativeStatus::ErrorMessage, self.new_string(text)),
-            Error::BadArgument(index, text) => {
-                (NativeStatus::ArgumentError(index), self.new_string(text))
-            }
-            Error::Redis(text) => (NativeStatus::Thrown, self.error_reply(text.as_bytes())),
-            Error::Thrown => return NativeStatus::Thrown,
-            Error::LimitReached(_) | Error::ReplyTooLong(_) => {
-                (NativeStatus::Thrown, Ok(Value::Nil))
-            }
+            Error::Message(text) => (ErrorMessage, self.new_string(text)),
+            Error::BadArgument(index, text) => (ArgumentError(index), self.new_string(text)),
+            Error::Redis(text) => (Thrown, self.error_reply(text.as_bytes())),
+            Error::Thrown => return Thrown,
+            Error::LimitReached(_) | Error::ReplyTooLong(_) => (Thrown, Ok(Value::Nil)),
         };
         self.heap.push(value.unwrap_or_default());
         status
@@ -251,7 +253,7 @@ impl<'v> Meter<'v> {
     }
 
     #[inline]
-    fn intern(&self, bytes: &[u8]) -> Result<LuaString<'v>> {
+    fn intern_string(&self, bytes: &[u8]) -> Result<LuaString<'v>> {
         if self.cost_model.collects_garbage && bytes.len() > SHORT_STRING_BYTES_MAX {
             self.charge_copy(0, 48 + bytes.len())?;
         } else {
@@ -265,7 +267,7 @@ impl<'v> Meter<'v> {
 #[derive(Clone, Copy)]
 pub(crate) struct Arguments<'a> {
     pub(crate) values: &'a [Value<'a>],
-    pub(crate) meter: &'a Meter<'a>,
+    pub(crate) meter: &'a MeteredHeap<'a>,
 }
 
 impl<'a> Arguments<'a> {
@@ -274,12 +276,13 @@ impl<'a> Arguments<'a> {
     }
 
     /// Pushes `value` as the library function's only return value.
-    pub(crate) fn set_result(self, value: Value<'a>) -> ResultCount {
+    pub(crate) fn set_result(self, value: Value<'a>) -> ReturnValueCount {
         self.meter.push_results([value])
     }
 
     pub(crate) fn string_at(self, index: usize) -> Result<&'a [u8]> {
-        self.meter.to_text(self.get(index))?.ok_or_else(|| self.type_error(index, "string"))
+        let text = self.meter.coerce_to_string(self.get(index))?;
+        text.ok_or_else(|| self.type_error(index, "string"))
     }
 
     pub(crate) fn number_at(self, index: usize) -> Result<f64> {

@@ -61,7 +61,7 @@ pub(crate) fn exact_integer(number: f64) -> Option<i64> {
     (to_i64(number) as f64 - number == 0.0).then(|| to_i64(number))
 }
 
-pub(crate) const fn to_f64_bits(number: f64) -> u64 {
+pub(crate) const fn to_canonical_f64_bits(number: f64) -> u64 {
     if number.is_nan() { 0x7ff8 << 48 } else { number.to_bits() }
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn format_cost(number: f64) -> usize {
 }
 
 /// Returns the metered cost of parsing a numeral of `size` bytes. Long numerals may need arbitrary precision.
-pub(crate) const fn parse_cost(size: usize) -> usize {
+pub(crate) const fn numeral_parsing_cost(size: usize) -> usize {
     size + if size > 20 { 2000 } else { 12 }
 }
 
@@ -175,13 +175,13 @@ pub(crate) fn strtod(text: &[u8]) -> Option<(f64, usize)> {
         return Some((f64::NAN, digits + size));
     }
     let size = word("0x")
-        .and_then(|prefix| Some(prefix + numeral_size(&rest[prefix..], 16, b'p')?))
-        .or_else(|| numeral_size(rest, 10, b'e'))
+        .and_then(|prefix| Some(prefix + numeral_len(&rest[prefix..], 16, b'p')?))
+        .or_else(|| numeral_len(rest, 10, b'e'))
         .or_else(|| word("infinity").or_else(|| word("inf")))?;
     Some((float::parse(&text[start..digits + size])?, digits + size))
 }
 
-fn numeral_size(text: &[u8], radix: u32, exponent_mark: u8) -> Option<usize> {
+fn numeral_len(text: &[u8], radix: u32, exponent_mark: u8) -> Option<usize> {
     let skip = |from: usize, radix| {
         from + text[from..].iter().take_while(|&&byte| char::from(byte).is_digit(radix)).count()
     };

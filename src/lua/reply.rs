@@ -3,7 +3,7 @@
 use sunstar_base::resp::{Protocol, Reader, Token, Writer};
 
 use crate::binding::{Table, Value};
-use crate::native::{Error, Meter, Result, until_nul};
+use crate::native::{Error, MeteredHeap, Result, until_nul};
 use crate::number;
 
 /// The nesting limit of a script's reply. `resp::convert` accepts a few more levels, for an enclosing transaction.
@@ -22,7 +22,7 @@ pub(crate) fn encode_error(text: &[u8]) -> Vec<u8> {
 
 /// Encodes a script's return value as a RESP3 reply.
 pub(crate) fn encode<'a>(
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     value: Value<'a>,
     is_resp3: bool,
     size_max: usize,
@@ -34,12 +34,16 @@ pub(crate) fn encode<'a>(
     Ok(encoder.out)
 }
 
-pub(crate) fn decode<'a>(meter: &'a Meter<'a>, reply: &[u8], is_resp3: bool) -> Result<Value<'a>> {
+pub(crate) fn decode<'a>(
+    meter: &'a MeteredHeap<'a>,
+    reply: &[u8],
+    is_resp3: bool,
+) -> Result<Value<'a>> {
     Decoder { meter, is_resp3, reader: Reader::new(reply) }.decode_value()
 }
 
 struct Encoder<'a> {
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     is_resp3: bool,
     size_max: usize,
     out: Vec<u8>,
@@ -60,7 +64,7 @@ impl<'a> Encoder<'a> {
                 self.writer().error("ERR reached lua stack limit");
             }
             Value::Table(table) if self.try_encode_scalar(table)? => {}
-            Value::Table(table) => nested = self.begin_aggregate(table)?,
+            Value::Table(table) => nested = self.write_collection_header(table)?,
             _ => self.writer().null(),
         }
         self.check_size(0)?;
@@ -70,20 +74,20 @@ impl<'a> Encoder<'a> {
     /// Writes a table that represents a scalar, such as `{ok = "OK"}`. Returns false for any other table.
     fn try_encode_scalar(&mut self, table: Table<'a>) -> Result<bool> {
         let meter = self.meter;
-        if let Value::String(text) = meter.get_field(table, "err")? {
+        if let Value::String(text) = meter.get_table_field(table, "err")? {
             let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().error_bytes(text);
-        } else if let Value::String(text) = meter.get_field(table, "ok")? {
+        } else if let Value::String(text) = meter.get_table_field(table, "ok")? {
             let text = until_nul(text.bytes());
             self.check_size(text.len())?.writer().simple_bytes(text);
-        } else if let Some(number) = number::as_number(meter.get_field(table, "double")?) {
+        } else if let Some(number) = number::as_number(meter.get_table_field(table, "double")?) {
             meter.charge(number::format_cost(number), 0)?;
             self.writer().double(&number::format_for_reply(number));
-        } else if let Value::String(text) = meter.get_field(table, "big_number")? {
+        } else if let Value::String(text) = meter.get_table_field(table, "big_number")? {
             self.check_size(text.bytes().len())?.writer().big_number(text.bytes());
-        } else if let Value::Table(verbatim) = meter.get_field(table, "verbatim_string")?
-            && let Value::String(format) = meter.get_field(verbatim, "format")?
-            && let Value::String(text) = meter.get_field(verbatim, "string")?
+        } else if let Value::Table(verbatim) = meter.get_table_field(table, "verbatim_string")?
+            && let Value::String(format) = meter.get_table_field(verbatim, "format")?
+            && let Value::String(text) = meter.get_table_field(verbatim, "string")?
         {
             let mut prefix = *b"   ";
             for (slot, &byte) in prefix.iter_mut().zip(format.bytes()) {
@@ -97,12 +101,13 @@ impl<'a> Encoder<'a> {
     }
 
     /// Writes the header of a map, set or array, and returns the values to write after it.
-    fn begin_aggregate(&mut self, table: Table<'a>) -> Result<Vec<Value<'a>>> {
+    fn write_collection_header(&mut self, table: Table<'a>) -> Result<Vec<Value<'a>>> {
         let mut values = Vec::new();
-        if let Value::Table(map) = self.meter.get_field(table, "map")? {
-            values.extend(self.meter.table_entries(map)?.into_iter().flat_map(<[Value; 2]>::from));
+        if let Value::Table(map) = self.meter.get_table_field(table, "map")? {
+            let entries = self.meter.table_entries(map)?;
+            values.extend(entries.into_iter().flat_map(<[Value; 2]>::from));
             self.writer().map(values.len() / 2);
-        } else if let Value::Table(set) = self.meter.get_field(table, "set")? {
+        } else if let Value::Table(set) = self.meter.get_table_field(table, "set")? {
             values.extend(self.meter.table_entries(set)?.into_iter().map(|(member, _)| member));
             self.writer().set(values.len());
         } else {
@@ -130,7 +135,7 @@ impl<'a> Encoder<'a> {
 }
 
 struct Decoder<'a, 'r> {
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     is_resp3: bool,
     reader: Reader<'r>,
 }
@@ -183,7 +188,7 @@ impl<'a, 'r> Decoder<'a, 'r> {
     ) -> Result<Value<'a>> {
         let table = self.meter.new_table()?;
         for index in 1..=size {
-            self.meter.set_element(table, index, element(self, index)?)?;
+            self.meter.set_table_element(table, index, element(self, index)?)?;
         }
         Ok(Value::Table(table))
     }
@@ -204,7 +209,7 @@ impl<'a, 'r> Decoder<'a, 'r> {
     ) -> Result<Value<'a>> {
         let table = self.meter.new_table()?;
         for _ in 0..size {
-            self.meter.set_entry(table, self.decode_value()?, value(self)?)?;
+            self.meter.set_table_entry(table, self.decode_value()?, value(self)?)?;
         }
         self.meter.single_field_table(tag, Value::Table(table))
     }
@@ -216,8 +221,9 @@ impl<'a, 'r> Decoder<'a, 'r> {
             return meter.new_string(text);
         }
         let table = meter.new_table()?;
-        meter.set_entry(table, meter.new_string("string")?, meter.new_string(text)?)?;
-        meter.set_entry(table, meter.new_string("format")?, meter.new_string(&format[..3])?)?;
+        for (name, value) in [("string", text), ("format", &format[..3])] {
+            meter.set_table_entry(table, meter.new_string(name)?, meter.new_string(value)?)?;
+        }
         meter.single_field_table("verbatim_string", Value::Table(table))
     }
 

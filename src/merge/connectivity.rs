@@ -14,9 +14,8 @@ use sunstar_base::NodeId;
 pub struct Connectivity<'a, F> {
     /// The group's voters.
     pub voters: &'a [NodeId],
-    /// Returns the nodes that a voter cannot reach, or `None` if this replica has no report from that voter. The local
-    /// list includes a node only after an election timeout, by when other voters would also have reported it if it were
-    /// down.
+    /// Returns the nodes that a voter cannot reach, or `None` if no report of it is known here. This node's own list
+    /// must name a node only after an election timeout, by when the other voters have reported it too if it is down.
     pub missed_by: F,
 }
 
@@ -30,7 +29,7 @@ impl<'a, F: Fn(NodeId) -> Option<&'a [NodeId]>> Connectivity<'a, F> {
         Some((self.missed_by)(node)?.iter().filter(is_reached).count())
     }
 
-    /// Returns a better-connected voter that should take over from `leader`, among those that `may_lead` accepts.
+    /// Returns a better-connected voter, among those that `may_lead` accepts, to replace `leader`.
     pub fn better_leader(
         &self,
         leader: NodeId,
@@ -47,7 +46,7 @@ impl<'a, F: Fn(NodeId) -> Option<&'a [NodeId]>> Connectivity<'a, F> {
 mod tests {
     use super::*;
 
-    /// Returns the final leader of each voter's lane, given the `broken` links. Voters are numbered from 0.
+    /// Each voter, numbered from 0, starts as leader of one Raft log. Returns the final leaders if links are `broken`.
     fn converged_leaders(count: u64, broken: &[(u64, u64)]) -> Vec<u64> {
         let voters: Vec<_> = (0..count).map(NodeId).collect();
         let is_cut = |a: NodeId, b: NodeId| broken.contains(&(a.0.min(b.0), a.0.max(b.0)));

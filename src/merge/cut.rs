@@ -26,7 +26,7 @@ pub struct Cut {
     pub lanes: BTreeMap<GroupId, Point>,
 }
 
-/// The last entry of one lane that is in the group's merged order. Serves as the lane's Raft snapshot metadata.
+/// The last merged entry of one of a multi-leader group's Raft logs (lanes). It is that log's snapshot position.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Point {
     /// The index of the lane's last merged entry, or 0 if there is none yet.
@@ -52,19 +52,19 @@ impl Cut {
     }
 }
 
-/// Why a `Cut` cannot be decoded.
+/// Why a snapshot's record of how far each log was merged (a `Cut`) cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CutError {
     /// The input is truncated or has trailing bytes.
     #[error("the places of a group's lanes have a wrong length")]
     Length,
-    /// The list of lanes is empty or out of order.
+    /// The list of the group's Raft logs (lanes) is empty or not sorted by ID.
     #[error("the places of a group's lanes are not in order")]
     Lanes,
 }
 
 impl Cut {
-    /// Encodes how far each lane's log is merged, for a snapshot header.
+    /// Encodes how far each of the group's Raft logs has been merged, for a snapshot header.
     pub fn encode(&self) -> Vec<u8> {
         let count = u32::try_from(self.lanes.len()).expect("lanes are few");
         let mut out = Vec::with_capacity(HEADER_BYTES + self.lanes.len() * LANE_POSITION_BYTES);
@@ -83,7 +83,7 @@ impl Cut {
         out
     }
 
-    /// Decodes how far each lane's log is merged from a snapshot header.
+    /// Decodes the part of a snapshot header that gives the snapshot's position in each of the group's Raft logs.
     ///
     /// # Errors
     /// If the bytes are malformed.
@@ -126,8 +126,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Point {
-    /// Moves this position in a lane's log forward to `entry`, the next one, which was merged or skipped.
-    pub(super) fn advance(&mut self, entry: &Entry) {
+    /// Advances this position in one Raft log to its next entry, `entry`, which has been merged or skipped.
+    pub(super) fn advance_to_entry(&mut self, entry: &Entry) {
         let Entry { index, term, timestamp, content } = entry;
         assert!(*index == self.index.next(), "entry {index} merged after {}", self.index);
         (self.index, self.term, self.timestamp) = (*index, *term, *timestamp);

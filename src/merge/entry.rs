@@ -7,7 +7,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// An entry of a lane's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The entry's position in the lane's log.
+    /// The entry's index in its own Raft log (lane), before the group's logs are merged.
     pub index: Index,
     /// The term of the leader that appended the entry.
     pub term: Term,
@@ -22,11 +22,11 @@ pub struct Entry {
 pub enum Content {
     /// Encoded commands for the state machine, which this crate orders but does not parse.
     Commands(Bytes),
-    /// An empty entry, which only advances the lane's timestamp.
+    /// An empty entry. It advances its log's timestamp, so that the group's other logs need not wait for this one.
     Nothing,
-    /// The lane's new membership. Not parsed here, but stored in every snapshot position ([`Cut`](super::Cut)).
+    /// A membership change of one Raft log. It is opaque here, and only kept for snapshots (see [`Cut`](super::Cut)).
     Configuration(Bytes),
-    /// Adds a lane to the group. Its ID must exceed all earlier ones, to distinguish removed from future lanes.
+    /// Adds a Raft log (lane) to the group. IDs must increase, so that an unknown lower ID means a removed lane.
     AddLane(GroupId),
     /// Removes a lane from the group, discarding its later entries. The last lane cannot be removed.
     RemoveLane(GroupId),
@@ -35,14 +35,14 @@ pub enum Content {
 /// A lane's entry, with its position in the single order that is merged from all lanes' logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Merged {
-    /// The position in the merged order, from 1 and without gaps. The state machine identifies entries by this index,
-    /// so sessions named after it span all lanes, and a retry through another lane is recognized.
+    /// The entry's index once all of the group's Raft logs (lanes) are merged, from 1 and without gaps. The state
+    /// machine derives session IDs from it, so a session is valid in every log and a retry through another is detected.
     pub index: Index,
     /// The lane whose log contains the entry.
     pub lane: GroupId,
     /// The entry as stored in the lane's log.
     pub entry: Entry,
-    /// How long the committed entry waited for other lanes on this replica.
+    /// How long this replica held the committed entry back until the group's other Raft logs (lanes) caught up.
     pub waited: Micros,
 }
 
@@ -56,8 +56,8 @@ impl Entry {
         contents + ENTRY_OVERHEAD_BYTES
     }
 
-    /// Whether the entry may add or remove a lane.
-    pub(super) const fn changes_lanes(&self) -> bool {
+    /// Whether the entry may add or remove one of the group's Raft logs (lanes).
+    pub(super) const fn adds_or_removes_lane(&self) -> bool {
         matches!(self.content, Content::AddLane(_) | Content::RemoveLane(_))
     }
 }

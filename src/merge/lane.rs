@@ -7,25 +7,25 @@ use sunstar_base::{Index, WallTime};
 use super::planted::{PlantedBug, is_planted};
 use super::{Content, Entry, Point};
 
-/// This replica's progress in merging one lane's log.
+/// How far this replica has merged one of the group's Raft logs (a lane) with the others.
 ///
 /// `last_merged.index <= last_index`, and the entries between them are queued.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
-    /// Whether the lane's entries are currently part of the group's merged order.
+pub(super) struct LaneMergeProgress {
+    /// Whether this Raft log (lane) is currently among those that the group merges into one sequence of entries.
     pub is_active: bool,
-    /// The lane's last entry that was placed in the merged order, or skipped before the lane became active.
+    /// This log's last entry that was merged with the group's other logs, or skipped before it joined the merge.
     pub last_merged: Point,
     /// The last entry known here to be committed.
     last_index: Index,
     /// The timestamp of the lane's last committed entry, even if a snapshot covers it. Increases with every entry.
     committed_timestamp: WallTime,
-    /// The highest timestamp ever in the local log of the lane, committed or not. Does not decrease on truncation,
-    /// which at worst causes a needless empty entry.
-    appended_timestamp: WallTime,
+    /// The highest timestamp ever appended to this replica's copy of the Raft log, committed or not. Truncating the log
+    /// does not lower it, which at worst makes a leader append an unnecessary empty entry.
+    highest_log_timestamp: WallTime,
     /// The leader's clock and the local clock at the time of the leader's last message.
     leader_clock_sample: Option<(WallTime, WallTime)>,
-    /// The lane's committed entries that have not yet been placed in the merged order of all lanes.
+    /// This Raft log's committed entries that still wait to be merged with those of the group's other logs (lanes).
     queue: VecDeque<QueuedEntry>,
 }
 
@@ -37,21 +37,21 @@ pub(super) struct QueuedEntry {
     pub queued_at: WallTime,
 }
 
-impl Lane {
+impl LaneMergeProgress {
     /// Creates an active lane whose last merged entry is `point`, with no later entries.
     pub(super) fn from_last_merged(point: Point) -> Self {
         let mut lane = Self { is_active: true, ..Self::default() };
-        lane.advance_to(point);
+        lane.mark_merged_up_to(point);
         lane
     }
 
-    /// Returns the timestamp up to which this replica knows all of the lane's entries.
+    /// Returns the timestamp up to which this replica knows all entries of this Raft log (lane).
     ///
-    /// Only committed entries count. A failed leader's uncommitted entries and promises may be lost, and its successor
-    /// may assign lower timestamps.
-    pub(super) fn known_upto_time(&self) -> WallTime {
+    /// Only committed entries count. If the leader fails, its uncommitted entries and announced clock readings may be
+    /// lost, and its successor may assign lower timestamps.
+    pub(super) fn entries_complete_until(&self) -> WallTime {
         if is_planted(PlantedBug::FrontierFromUncommitted) {
-            return self.committed_timestamp.max(self.appended_timestamp);
+            return self.committed_timestamp.max(self.highest_log_timestamp);
         }
         if is_planted(PlantedBug::FrontierFromPromise) {
             let leader_time = self.leader_clock_sample.map_or(WallTime(0), |(theirs, _)| theirs);
@@ -66,13 +66,13 @@ impl Lane {
     }
 
     /// Returns the highest timestamp seen in the lane's log, committed or not.
-    pub(super) const fn appended_timestamp(&self) -> WallTime {
-        self.appended_timestamp
+    pub(super) const fn highest_log_timestamp(&self) -> WallTime {
+        self.highest_log_timestamp
     }
 
     /// Records the timestamp of an appended entry, committed or not.
     pub(super) fn record_append(&mut self, timestamp: WallTime) {
-        self.appended_timestamp = self.appended_timestamp.max(timestamp);
+        self.highest_log_timestamp = self.highest_log_timestamp.max(timestamp);
     }
 
     /// Records that the leader's clock read `theirs` when the local clock read `ours`.
@@ -112,11 +112,11 @@ impl Lane {
     /// Dequeues the lane's next committed entry, and records it as placed in the merged order of all lanes.
     pub(super) fn pop_next_entry(&mut self) -> Option<QueuedEntry> {
         let waiting = self.queue.pop_front()?;
-        self.last_merged.advance(&waiting.entry);
+        self.last_merged.advance_to_entry(&waiting.entry);
         Some(waiting)
     }
 
-    /// Activates the lane, skipping its entries up to `since`, which contain no commands.
+    /// Includes this log (lane) in the group's merged order and skips its entries up to `since` (none has commands).
     ///
     /// # Panics
     /// If a skipped entry has commands, because an inactive lane accepts none.
@@ -130,7 +130,7 @@ impl Lane {
     }
 
     /// Treats the lane's entries up to `point` as merged. `point` must not precede the last merged entry.
-    pub(super) fn advance_to(&mut self, point: Point) {
+    pub(super) fn mark_merged_up_to(&mut self, point: Point) {
         while self.queue.pop_front_if(|waiting| waiting.entry.index <= point.index).is_some() {}
         self.last_index = self.last_index.max(point.index);
         self.committed_timestamp = self.committed_timestamp.max(point.timestamp);

@@ -40,11 +40,11 @@
 //!    `a_read_waits_for_all_entries_up_to_its_timestamp`.
 //! 7. *A lane without a leader stops the merge, but no lane's commits.* So the backlog is bounded: past the bound all
 //!    lanes reject commands, naming the stalled lane. Else memory would fill until an election succeeds. Test:
-//!    `a_stalled_lane_blocks_the_merge_and_then_admission`.
+//!    `a_stalled_lane_blocks_the_merge_until_new_commands_are_rejected`.
 //! 8. *What concerns all lanes is decided in the merged order.* A snapshot is of one moment of it, or writes would be
 //!    lost or happen twice. A log entry adds or removes a lane, or replicas would not agree on whom to wait for. A
 //!    command that was sent again through another lane is known by the one state machine, by a session that all lanes
-//!    share. Tests: `a_cut_is_consistent_across_lanes`, `a_lane_joins_at_a_fixed_merge_position`,
+//!    share. Tests: `snapshot_positions_of_all_logs_are_mutually_consistent`, `a_lane_joins_at_a_fixed_merge_position`,
 //!    `order_is_not_final_after_a_pending_lane_change`.
 //!
 //! All together: `all_replicas_merge_what_the_specification_does`, with clocks that jump, leaders that lose the ends of

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, Index, Micros, WallTime};
 
 use super::clock::HybridClock;
-use super::lane::{Lane, QueuedEntry};
+use super::lane::{LaneMergeProgress, QueuedEntry};
 use super::planted::{PlantedBug, is_planted};
 use super::{Content, Cut, Entry, Merged, Point};
 
 /// The settings for merging a multi-leader group's logs into one order.
 #[derive(Clone, Copy, Debug)]
 pub struct MergeConfig {
-    /// How far ahead of the local clock another node's clock may be and still be followed.
+    /// The furthest that another node's timestamp may be ahead of the local clock for this node to adopt it.
     pub clock_ahead_max: Micros,
-    /// The size limit of committed entries that wait to be merged. Beyond it, all lanes reject commands.
+    /// The most bytes of committed entries that may wait to be merged. Beyond it, every log rejects new commands.
     pub backlog_bytes_max: usize,
 }
 
@@ -39,7 +39,7 @@ pub struct Merge {
     /// The highest lane id that was ever active. A lower id that is missing from `lanes` was removed.
     highest_lane_id: GroupId,
     /// The active lanes, and those that are about to be added.
-    pub(super) lanes: BTreeMap<GroupId, Lane>,
+    pub(super) lanes: BTreeMap<GroupId, LaneMergeProgress>,
     /// The total bytes of all lanes' committed entries that still wait for their place in the merged order.
     pub(super) backlog: usize,
 }
@@ -53,8 +53,8 @@ impl Merge {
     pub fn new(config: MergeConfig, cut: Cut) -> Self {
         assert!(!cut.lanes.is_empty(), "nothing is merged without lanes");
         let Cut { index, newest, lanes } = cut;
-        let lanes =
-            lanes.into_iter().map(|(id, point)| (id, Lane::from_last_merged(point))).collect();
+        let resume = |(id, point)| (id, LaneMergeProgress::from_last_merged(point));
+        let lanes = lanes.into_iter().map(resume).collect();
         let clock = HybridClock::new(config.clock_ahead_max);
         Self { config, clock, merged_index: index, highest_lane_id: newest, lanes, backlog: 0 }
     }
@@ -67,7 +67,7 @@ impl Merge {
         }
     }
 
-    /// Records the clock reading `theirs` from a lane's leader, whose next timestamp will be higher.
+    /// Records `theirs`, the clock of the leader of the Raft log `lane`. Its next entry will have a later timestamp.
     pub fn heard(&mut self, now: WallTime, lane: GroupId, theirs: WallTime) {
         self.clock.follow(now, theirs);
         if let Some(lane) = self.lane_mut(lane) {
@@ -86,7 +86,7 @@ impl Merge {
         }
     }
 
-    /// Returns the lane's next index to pass to [`committed`](Self::committed), or `None` for a removed lane.
+    /// Returns the index that [`committed`](Self::committed) expects next from the log `lane`; `None` if it was removed.
     pub fn next_index(&self, lane: GroupId) -> Option<Index> {
         match self.lanes.get(&lane) {
             Some(known) => Some(known.last_index().next()),
@@ -98,11 +98,11 @@ impl Merge {
     pub fn take_merged(&mut self, now: WallTime) -> Option<Merged> {
         let (id, waiting) = self.earliest_entry()?;
         let timestamp = waiting.entry.timestamp;
-        let safe = self.active_lanes().all(|(_, lane)| lane.known_upto_time() >= timestamp);
+        let safe = self.active_lanes().all(|(_, lane)| lane.entries_complete_until() >= timestamp);
         if !safe || self.awaited_lane().is_some() {
             return None;
         }
-        let taken = self.lanes.get_mut(&id).and_then(Lane::pop_next_entry);
+        let taken = self.lanes.get_mut(&id).and_then(LaneMergeProgress::pop_next_entry);
         let QueuedEntry { entry, queued_at } = taken.expect("it is the first: looked at above");
         self.merged_index = self.merged_index.next();
         self.backlog -= entry.cost();
@@ -122,21 +122,21 @@ impl Merge {
         self.clock.read(now).max(WallTime(last.0 + 1))
     }
 
-    /// Returns the timestamp of a [`Content::Nothing`] entry that the lane's leader should append, if any. `last` is
-    /// the timestamp of its last entry.
+    /// Returns the timestamp for an empty entry ([`Content::Nothing`]) that the leader of the log `lane` should append,
+    /// if the merge is waiting for that log. `last` is the timestamp of its last entry.
     ///
-    /// The result is exactly the timestamp that other lanes wait for, so idle lanes converge. A higher one would make
-    /// the lanes append empty entries in turn forever.
+    /// The result is exactly the timestamp that the other logs wait for. With a higher one they would have to catch up
+    /// in turn, and idle logs would append empty entries forever.
     pub fn wanted(&self, lane: GroupId, last: WallTime) -> Option<WallTime> {
         let wanted = if self.takes_part(lane) {
-            self.active_lanes().map(|(_, lane)| lane.appended_timestamp()).max()
+            self.active_lanes().map(|(_, lane)| lane.highest_log_timestamp()).max()
         } else {
             self.awaited_lane().and_then(|(awaited, stamp)| (awaited == lane).then_some(stamp))
         };
         wanted.filter(|&wanted| wanted > last)
     }
 
-    /// Whether ordering the group's entries requires this lane's log, because it is active or about to be added.
+    /// Whether the Raft log `lane` is one of the logs being merged, or is about to become one.
     pub fn needs(&self, lane: GroupId) -> bool {
         self.takes_part(lane) || self.awaited_lane().is_some_and(|(awaited, _)| awaited == lane)
     }
@@ -161,9 +161,9 @@ impl Merge {
         self.lanes.get(&lane).is_some_and(|lane| lane.is_active)
     }
 
-    /// Returns how far each lane's log has been merged: exactly up to the entries that `take_merged` has returned.
+    /// Returns the position in each of the group's Raft logs up to which `take_merged` has returned the entries.
     pub fn cut(&self) -> Cut {
-        let point = |(id, lane): (GroupId, &Lane)| {
+        let point = |(id, lane): (GroupId, &LaneMergeProgress)| {
             let mut point = lane.last_merged.clone();
             if id == self.highest_lane_id && is_planted(PlantedBug::CutOfSeveralMoments) {
                 point.index = lane.last_index();
@@ -183,27 +183,28 @@ impl Merge {
         let Cut { index, newest, lanes } = cut;
         self.lanes.retain(|id, _| lanes.contains_key(id) || *id > newest);
         for (id, point) in lanes {
-            self.lanes.entry(id).or_default().advance_to(point);
+            self.lanes.entry(id).or_default().mark_merged_up_to(point);
         }
         (self.merged_index, self.highest_lane_id) = (index, newest);
         self.recompute_backlog();
         true
     }
 
-    /// Returns the lanes whose logs are currently being merged, ordered by ID.
-    pub(super) fn active_lanes(&self) -> impl Iterator<Item = (GroupId, &Lane)> {
+    /// Returns the group's Raft logs (lanes) that currently take part in the merge, ordered by ID.
+    pub(super) fn active_lanes(&self) -> impl Iterator<Item = (GroupId, &LaneMergeProgress)> {
         self.lanes.iter().filter(|(_, lane)| lane.is_active).map(|(&id, lane)| (id, lane))
     }
 
-    /// Returns a lane's state, creating it for a future lane. Returns `None` for a removed lane.
-    fn lane_mut(&mut self, id: GroupId) -> Option<&mut Lane> {
+    /// Returns the state of one log (lane), creating it if the log is yet to be added. `None` if it was removed.
+    fn lane_mut(&mut self, id: GroupId) -> Option<&mut LaneMergeProgress> {
         if id > self.highest_lane_id {
             return Some(self.lanes.entry(id).or_default());
         }
         self.lanes.get_mut(&id)
     }
 
-    /// Returns the earliest waiting entry. [`Self::take_merged`] yields it only once all lanes reach its timestamp.
+    /// Returns the unmerged entry with the lowest timestamp. [`Self::take_merged`] yields it only once all of the
+    /// group's Raft logs have reached that timestamp.
     pub fn peek(&self) -> Option<&Entry> {
         self.earliest_entry().map(|(_, waiting)| &waiting.entry)
     }
@@ -222,13 +223,14 @@ impl Merge {
         })
     }
 
-    /// Returns the lane about to be added and the timestamp that it must reach, if no entry can be ordered until it does.
+    /// If merging must wait for a Raft log (lane) that is being added, returns it and the timestamp that it must reach.
     ///
-    /// Waiting ensures that every replica skips the same prefix of the new lane's log.
+    /// The new log's earlier entries are skipped. Waiting for them ensures that all replicas skip the same ones.
     fn awaited_lane(&self) -> Option<(GroupId, WallTime)> {
         let (_, QueuedEntry { entry, .. }) = self.earliest_entry()?;
         let Content::AddLane(lane) = entry.content else { return None };
-        let frontier = self.lanes.get(&lane).map_or(WallTime(0), Lane::known_upto_time);
+        let frontier =
+            self.lanes.get(&lane).map_or(WallTime(0), LaneMergeProgress::entries_complete_until);
         let waits = lane > self.highest_lane_id && frontier < entry.timestamp;
         (waits && !is_planted(PlantedBug::LaneNotAwaited)).then_some((lane, entry.timestamp))
     }
@@ -236,12 +238,12 @@ impl Merge {
     fn add_lane(&mut self, id: GroupId, since: WallTime) {
         self.lanes.entry(id).or_default().activate(since);
         self.highest_lane_id = id;
-        // Drop the inactive lanes with a lower id, because lanes can be added only in increasing id order.
+        // Logs (lanes) join the merge in ascending id order, so an inactive one with a lower id never will: drop it.
         self.lanes.retain(|other, lane| lane.is_active || *other > id);
         self.recompute_backlog();
     }
 
-    /// Removes a lane unless it is the last one, without which no lane could be added again.
+    /// Removes one of the merged logs (lanes), but never the last: adding a lane takes an entry in an existing one.
     fn remove_lane(&mut self, id: GroupId) {
         if self.takes_part(id) && self.active_lanes().count() > 1 {
             self.lanes.remove(&id);
@@ -250,6 +252,6 @@ impl Merge {
     }
 
     fn recompute_backlog(&mut self) {
-        self.backlog = self.lanes.values().map(Lane::queued_bytes).sum();
+        self.backlog = self.lanes.values().map(LaneMergeProgress::queued_bytes).sum();
     }
 }

@@ -1,20 +1,21 @@
-//! Bugs planted in the merging of lanes' logs, for the tests to find (`base::planted`).
+//! Deliberate bugs in merging a multi-leader group's Raft logs, for the tests to find (`base::planted`).
 
 sunstar_base::planted_bugs! {
-    /// A lane's log counts as complete up to the timestamp of an uncommitted entry, which may still be lost.
+    /// The merge treats a Raft log as complete up to an uncommitted entry's timestamp, though that entry may be lost.
     FrontierFromUncommitted,
-    /// A lane's log counts as complete up to its leader's clock reading, although the next leader may be behind.
+    /// Bug: the merge assumes that a log will get no entry with a timestamp before its leader's current time. That is
+    /// wrong, because the next leader's clock may be behind.
     FrontierFromPromise,
-    /// A write that returns no result is acknowledged once committed, before its order among all lanes is final.
+    /// Bug: a write with no result is acknowledged on commit, before its place in the merged order of all logs is final.
     AnsweredWhenCommitted,
     /// Entries with equal timestamps are ordered by local arrival time.
     TieBrokenByArrival,
-    /// Entries are numbered per lane instead of across lanes, so client sessions are not shared between lanes.
+    /// Each of a group's Raft logs numbers its entries separately, so the logs do not share client sessions.
     OncePerLane,
-    /// A snapshot records one lane's last committed entry as included, instead of its last merged entry.
+    /// A snapshot claims to cover one of the logs up to its commit index, although fewer entries were applied.
     CutOfSeveralMoments,
-    /// A read waits only for the entries of the lane that served it.
+    /// A read in a multi-leader group waits only for the log that it was sent to, and misses the other logs' writes.
     ReadOfOneLane,
-    /// Merging continues with a newly added lane before that lane's earlier entries are known.
+    /// After a Raft log (lane) is added to a group, merging the logs goes on without waiting for its earlier entries.
     LaneNotAwaited,
 }

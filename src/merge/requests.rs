@@ -2,34 +2,34 @@
 
 use sunstar_base::{GroupId, Index, Micros, WallTime};
 
-use super::Merge;
-use super::lane::Lane;
+use super::lane::LaneMergeProgress;
 use super::planted::{PlantedBug, is_planted};
+use super::{Entry, Merge};
 
-/// Why a lane rejects a command or a read.
+/// Why one of a multi-leader group's Raft logs (a lane) rejects a command or a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The lane was removed or has not joined yet. The client should use another lane.
+    /// This Raft log (lane) is no longer, or not yet, part of its multi-leader group. The client should use another.
     #[error("lane {0} takes no part in the merge")]
     NoPart(GroupId),
-    /// Too many bytes of committed entries cannot be ordered yet, because they wait for a slow lane.
+    /// One of the group's Raft logs (lanes) lags, so too many bytes of the others' entries wait to be merged.
     #[error("{bytes} bytes of commands wait for lane {lane}, which has fallen silent")]
     Stalled {
-        /// The lagging lane that the other lanes' entries are waiting for.
+        /// The Raft log (lane) that lags, and so keeps the entries of the group's other logs from being applied.
         lane: GroupId,
         /// The total size of the committed entries that wait to be merged, in bytes.
         bytes: usize,
     },
 }
 
-/// The status of a lane, for diagnostics.
+/// The merge progress of one of a multi-leader group's Raft logs (a lane), for diagnostics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneView {
     /// The lane's id.
     pub lane: GroupId,
     /// The timestamp up to which this replica knows all of the lane's entries.
     pub frontier: WallTime,
-    /// How far `frontier` is behind the latest appended timestamp; 0 if no entry waits for this lane.
+    /// How far this Raft log's `frontier` trails the newest appended entry's timestamp; 0 if it holds up no entry.
     pub lag: Micros,
     /// The number of this lane's committed entries that wait for other lanes to reach their timestamps.
     pub waiting: usize,
@@ -39,8 +39,8 @@ pub struct LaneView {
 }
 
 impl Merge {
-    /// Checks whether a lane's leader may accept `bytes` more of commands. Logged entries are always merged, so the
-    /// backlog can exceed its limit by what the leaders accept before they notice.
+    /// Checks whether the leader of one log (`lane`) may accept `bytes` more of commands, given the backlog of unmerged
+    /// entries. The limit is soft: entries that leaders accept before they notice it are still merged.
     ///
     /// # Errors
     /// If the lane is not active, or too many bytes wait for a lane without a reachable leader.
@@ -52,7 +52,7 @@ impl Merge {
         if self.backlog == 0 || self.backlog + bytes <= self.config.backlog_bytes_max {
             return Ok(());
         }
-        let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.known_upto_time());
+        let slowest = self.active_lanes().min_by_key(|(_, lane)| lane.entries_complete_until());
         let (lane, _) = slowest.expect("one takes part: looked at above");
         Err(Refusal::Stalled { lane, bytes: self.backlog })
     }
@@ -63,18 +63,16 @@ impl Merge {
     ///
     /// Being committed is not enough: a lane whose clock is behind may still assign a lower timestamp.
     pub fn fixed_index(&self, lane: GroupId) -> Index {
-        let Some(own) = self.lanes.get(&lane).filter(|lane| lane.is_active) else {
-            return Index::ZERO;
-        };
+        let Some(own) = self.lanes.get(&lane).filter(|it| it.is_active) else { return Index::ZERO };
         if is_planted(PlantedBug::AnsweredWhenCommitted) {
             return own.last_index();
         }
-        let horizon = self.active_lanes().map(|(_, lane)| lane.known_upto_time()).min();
+        let horizon = self.active_lanes().map(|(_, lane)| lane.entries_complete_until()).min();
         let horizon = horizon.unwrap_or_default();
-        // No waiting entry has a final position while a queued entry may still add a lane or remove this one.
-        let changes = |lane: &Lane| lane.queued_up_to(horizon).any(super::Entry::changes_lanes);
+        // A queued entry that adds or removes a log (lane) may change the merge order, so no position is final yet.
+        let mut queued = self.active_lanes().flat_map(|(_, lane)| lane.queued_up_to(horizon));
         let last = own.queued_up_to(horizon).last().map(|entry| entry.index);
-        let changes = self.active_lanes().any(|(_, lane)| changes(lane));
+        let changes = queued.any(Entry::adds_or_removes_lane);
         last.filter(|_| !changes).unwrap_or(own.last_merged.index)
     }
 
@@ -93,8 +91,9 @@ impl Merge {
             return Ok((index <= own.last_merged.index).then_some(self.merged_index));
         }
         let Some(timestamp) = own.timestamp_at(index) else { return Ok(None) };
-        let is_past = |lane: &Lane| {
-            lane.known_upto_time() >= timestamp && lane.queued_up_to(timestamp).next().is_none()
+        let is_past = |lane: &LaneMergeProgress| {
+            lane.entries_complete_until() >= timestamp
+                && lane.queued_up_to(timestamp).next().is_none()
         };
         let all = self.active_lanes().all(|(_, lane)| is_past(lane));
         Ok(all.then_some(self.merged_index))
@@ -102,15 +101,12 @@ impl Merge {
 
     /// Returns the status of each active lane, for diagnostics.
     pub fn views(&self) -> impl Iterator<Item = LaneView> {
-        let wanted = self
-            .active_lanes()
-            .map(|(_, lane)| lane.appended_timestamp())
-            .max()
-            .unwrap_or_default();
+        let timestamps = self.active_lanes().map(|(_, lane)| lane.highest_log_timestamp());
+        let wanted = timestamps.max().unwrap_or_default();
         self.active_lanes().map(move |(id, lane)| LaneView {
             lane: id,
-            frontier: lane.known_upto_time(),
-            lag: Micros(wanted.0.saturating_sub(lane.known_upto_time().0)),
+            frontier: lane.entries_complete_until(),
+            lag: Micros(wanted.0.saturating_sub(lane.entries_complete_until().0)),
             waiting: lane.queue_len(),
             skew_us: lane.clock_skew(),
         })

@@ -18,30 +18,30 @@ mod task;
 
 use std::cell::Cell;
 
-pub use task::{Progress, Task, pause, with_pause_hook};
+pub use task::{Task, TimeSliceResult, pause, with_pause_hook};
 
 /// The number of bytes copied, compared or hashed per metered instruction.
 const BYTES_PER_INSTRUCTION: u64 = 16;
 
 /// The chunk size for processing long byte strings. A time slice may end between chunks.
-pub const YIELD_CHUNK_BYTES: usize = 64 << 10;
+pub const BYTES_BETWEEN_YIELD_CHECKS: usize = 64 << 10;
 
-/// The current call's per-command limits and charging rules. They are thread-local, because the code that does the work
-/// has no access to the call.
+/// The size limits and CPU cost rules for each command of the running request. They are thread-local, because the
+/// low-level code that checks them has no reference to the request.
 #[derive(Clone, Copy, Debug)]
-pub struct MeterPolicy {
+pub struct CommandWorkLimits {
     /// The maximum number of elements that one command may process.
     pub elements_max: usize,
     /// The maximum total size of the elements that one command may process.
     pub bytes_max: usize,
-    /// Whether the instructions passed to [`charge_if_version_counts`] count against the call's limit.
-    pub counts_newer_costs: bool,
+    /// Whether the instructions passed to [`charge_version_gated`] count against the call's limit.
+    pub counts_version_gated_work: bool,
 }
 
-impl MeterPolicy {
+impl CommandWorkLimits {
     /// No limits on elements or bytes, for commands that must not fail, such as a committed transaction's writes.
     pub const UNLIMITED: Self =
-        Self { elements_max: usize::MAX, bytes_max: usize::MAX, counts_newer_costs: false };
+        Self { elements_max: usize::MAX, bytes_max: usize::MAX, counts_version_gated_work: false };
 }
 
 struct WorkMeter {
@@ -52,8 +52,8 @@ struct WorkMeter {
     /// The baseline that is subtracted from `total_work` to get the current call's instruction count.
     work_at_call_start: Cell<u64>,
     work_max: Cell<u64>,
-    policy: Cell<&'static MeterPolicy>,
-    /// The bytes by which the packed data that the current call has decoded exceeds its stored size.
+    work_limits: Cell<&'static CommandWorkLimits>,
+    /// The extra bytes that the current call has produced by unpacking compact values: decoded size minus stored size.
     unpacked_bytes: Cell<usize>,
     is_cancelled: Cell<bool>,
 }
@@ -65,7 +65,7 @@ thread_local! {
             work_at_slice_end: Cell::new(u64::MAX),
             work_at_call_start: Cell::new(0),
             work_max: Cell::new(u64::MAX),
-            policy: Cell::new(&MeterPolicy::UNLIMITED),
+            work_limits: Cell::new(&CommandWorkLimits::UNLIMITED),
             unpacked_bytes: Cell::new(0),
             is_cancelled: Cell::new(false),
         }
@@ -95,14 +95,14 @@ pub fn begin_call(work_max: u64) {
 
 /// Sets the metering policy of the current call.
 #[inline]
-pub fn set_policy(policy: &'static MeterPolicy) {
-    METER.with(|meter| meter.policy.set(policy));
+pub fn set_work_limits(policy: &'static CommandWorkLimits) {
+    METER.with(|meter| meter.work_limits.set(policy));
 }
 
 /// Returns the metering policy of the current call.
 #[inline]
-pub fn policy() -> &'static MeterPolicy {
-    METER.with(|meter| meter.policy.get())
+pub fn work_limits() -> &'static CommandWorkLimits {
+    METER.with(|meter| meter.work_limits.get())
 }
 
 /// Raises the current call's instruction limit by `work`.
@@ -124,7 +124,7 @@ pub fn unpacked_bytes() -> usize {
 
 /// Returns the total instructions counted on this thread, including those not charged to any call.
 #[inline]
-pub fn total_work_used() -> u64 {
+pub fn thread_total_work() -> u64 {
     METER.with(|meter| meter.total_work.get())
 }
 
@@ -134,7 +134,7 @@ pub fn used() -> u64 {
     METER.with(|meter| meter.total_work.get() - meter.work_at_call_start.get())
 }
 
-/// Returns whether the current call has exceeded its limit or was cancelled. The call must poll this to stop.
+/// Returns whether the running command is over its work limit or cancelled. Only polling this stops a command.
 #[inline]
 pub fn is_over_limit() -> bool {
     METER.with(|meter| used() > meter.work_max.get() || meter.is_cancelled.get())
@@ -160,10 +160,10 @@ pub fn charge_bytes(work: u64, bytes: usize) {
     charge(work + bytes as u64 / BYTES_PER_INSTRUCTION);
 }
 
-/// Charges instructions that older cluster versions did not count. There they only use up the time slice.
+/// Charges `work` instructions. In older cluster versions they use up the time slice, but not the call's limit.
 #[inline]
-pub fn charge_if_version_counts(work: u64) {
-    if policy().counts_newer_costs { charge(work) } else { tick(work) }
+pub fn charge_version_gated(work: u64) {
+    if work_limits().counts_version_gated_work { charge(work) } else { tick(work) }
 }
 
 /// Counts `work` towards the time slice, but not against the call's limit.
@@ -176,11 +176,11 @@ pub fn tick(work: u64) {
 /// Appends `bytes` to `out`, in chunks between which the task may yield.
 #[inline]
 pub fn append_with_yields(out: &mut Vec<u8>, bytes: &[u8]) {
-    if bytes.len() <= YIELD_CHUNK_BYTES {
+    if bytes.len() <= BYTES_BETWEEN_YIELD_CHECKS {
         return out.extend_from_slice(bytes);
     }
     out.reserve(bytes.len());
-    for step in bytes.chunks(YIELD_CHUNK_BYTES) {
+    for step in bytes.chunks(BYTES_BETWEEN_YIELD_CHECKS) {
         tick(step.len() as u64 / BYTES_PER_INSTRUCTION);
         out.extend_from_slice(step);
     }

@@ -6,12 +6,12 @@ use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 use scoped_tls_hkt::scoped_thread_local;
 
-use crate::{METER, policy, unpacked_bytes, used};
+use crate::{METER, unpacked_bytes, used, work_limits};
 
 /// A task's stack size. The deepest script needs 1.3 MiB unoptimised, and untouched pages take no memory.
 const STACK_BYTES: usize = 4 << 20;
 
-const SPARE_STACKS_MAX: usize = 32;
+const SPARE_COROUTINE_STACKS_MAX: usize = 32;
 
 scoped_thread_local!(
     /// The function that suspends the task running on this thread.
@@ -23,7 +23,7 @@ thread_local! {
 }
 
 /// The result of running a task for one time slice.
-pub enum Progress<T, Rest> {
+pub enum TimeSliceResult<T, Rest> {
     /// The task finished with this result.
     Done(T),
     /// The task used up its time slice and can be resumed.
@@ -34,36 +34,37 @@ pub enum Progress<T, Rest> {
 pub struct Task<T> {
     /// The coroutine, which yields the running call's instruction count when it suspends. `None` once finished.
     coroutine: Option<Coroutine<(), u64, T>>,
-    call_work_used: u64,
+    instructions_used: u64,
 }
 
 impl<T: 'static> Task<T> {
     /// Starts `work` as a task, and runs it until it finishes or the time slice ends.
-    pub fn start(work: impl FnOnce() -> T + 'static) -> Progress<T, Self> {
+    pub fn start(work: impl FnOnce() -> T + 'static) -> TimeSliceResult<T, Self> {
         let stack = SPARE_STACKS.with_borrow_mut(Vec::pop);
         let stack = stack.unwrap_or_else(|| DefaultStack::new(STACK_BYTES).expect("out of memory"));
-        let coroutine =
-            Coroutine::with_stack(stack, |yielder, ()| PAUSE.set(&|| suspend(yielder), work));
-        Self { coroutine: Some(coroutine), call_work_used: 0 }.resume()
+        let coroutine = Coroutine::with_stack(stack, |yielder, ()| {
+            PAUSE.set(&|| yield_saving_meter_state(yielder), work)
+        });
+        Self { coroutine: Some(coroutine), instructions_used: 0 }.resume()
     }
 }
 
 impl<T> Task<T> {
     /// Resumes the task until it finishes or the time slice ends.
-    pub fn resume(mut self) -> Progress<T, Self> {
+    pub fn resume(mut self) -> TimeSliceResult<T, Self> {
         match self.step() {
-            Some(result) => Progress::Done(result),
-            None => Progress::Suspended(self),
+            Some(result) => TimeSliceResult::Done(result),
+            None => TimeSliceResult::Suspended(self),
         }
     }
 
-    /// Returns the suspended call's instruction count, plus one for each byte of stream entries that it has unpacked.
-    pub const fn call_work_used(&self) -> u64 {
-        self.call_work_used
+    /// Returns the work that the suspended call has done: its instructions, plus the bytes it unpacked from streams.
+    pub const fn instructions_used(&self) -> u64 {
+        self.instructions_used
     }
 
-    /// Runs the task to completion without suspending, as if each call had exceeded its limit. The result differs from
-    /// other replicas' and may only be freed.
+    /// Makes the task finish at once, by treating every remaining command as over its instruction limit. Other replicas
+    /// compute a different result, so the caller may only drop it.
     pub fn cancel(mut self) -> T {
         self.finish_cancelled()
     }
@@ -78,16 +79,16 @@ impl<T> Task<T> {
     fn step(&mut self) -> Option<T> {
         // Take the coroutine out, so that `drop` does not resume it after a panic.
         let mut coroutine = self.coroutine.take().expect("it is not done");
-        // Scoped thread-locals do not nest across stack switches, so this scope resets whatever the task leaves set.
+        // A task that yields leaves its hook in the scoped thread-local `PAUSE`. This outer scope restores the old value.
         match PAUSE.set(&noop_pause_hook, || coroutine.resume(())) {
             CoroutineResult::Yield(used) => {
-                (self.coroutine, self.call_work_used) = (Some(coroutine), used);
+                (self.coroutine, self.instructions_used) = (Some(coroutine), used);
                 None
             }
             CoroutineResult::Return(result) => {
                 let stack = coroutine.into_stack();
                 SPARE_STACKS.with_borrow_mut(|spare| {
-                    spare.extend((spare.len() < SPARE_STACKS_MAX).then_some(stack));
+                    spare.extend((spare.len() < SPARE_COROUTINE_STACKS_MAX).then_some(stack));
                 });
                 Some(result)
             }
@@ -96,7 +97,7 @@ impl<T> Task<T> {
 }
 
 impl<T> Drop for Task<T> {
-    /// Runs the task to its end, because a suspended stack cannot be unwound: panics abort, and Lua's frames may be on it.
+    /// Cancels the task and lets it finish. Its stack cannot be unwound instead: panics abort, and Lua may be on it.
     fn drop(&mut self) {
         if self.coroutine.is_some() {
             self.finish_cancelled();
@@ -119,21 +120,21 @@ pub fn with_pause_hook<T>(keep: &dyn Fn(&dyn Fn()), work: impl FnOnce() -> T) ->
 #[inline(never)]
 pub fn pause() {
     if PAUSE.is_set() && !METER.with(|meter| meter.is_cancelled.get()) {
-        // Leaving the inner scope restores this task's pause function when the task resumes.
+        // Pause inside a `PAUSE.set` scope: on resuming, the scope's end sets `PAUSE` back to this task's function.
         PAUSE.with(|pause| PAUSE.set(&noop_pause_hook, pause));
     }
 }
 
-fn suspend(yielder: &Yielder<(), u64>) {
+fn yield_saving_meter_state(yielder: &Yielder<(), u64>) {
     let (used, saved_policy, work_max) =
-        (used(), policy(), METER.with(|meter| meter.work_max.get()));
+        (used(), work_limits(), METER.with(|meter| meter.work_max.get()));
     let unpacked = unpacked_bytes();
     // Add unpacked stream bytes to the reported instruction count: they are cheap, but hold memory like a long call.
     yielder.suspend(used.saturating_add(unpacked as u64));
     METER.with(|meter| {
         meter.work_at_call_start.set(meter.total_work.get() - used);
         meter.work_max.set(work_max);
-        meter.policy.set(saved_policy);
+        meter.work_limits.set(saved_policy);
         meter.unpacked_bytes.set(unpacked);
     });
 }

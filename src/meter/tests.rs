@@ -14,15 +14,15 @@ fn exhaust_work_limit(work_max: u64) -> u64 {
 }
 
 #[test]
-fn interleaved_calls_stop_where_they_would_alone() {
+fn interleaving_does_not_change_where_a_call_hits_its_work_limit() {
     begin_time_slice(50);
     let mut running =
         vec![Task::start(|| exhaust_work_limit(1_000)), Task::start(|| exhaust_work_limit(3_000))];
     let (mut results, mut pauses) = (Vec::new(), 0);
     while !running.is_empty() {
         match running.remove(0) {
-            Progress::Done(used) => results.push(used),
-            Progress::Suspended(task) => {
+            TimeSliceResult::Done(used) => results.push(used),
+            TimeSliceResult::Suspended(task) => {
                 pauses += 1;
                 assert_eq!(exhaust_work_limit(25), 30, "work outside a task is never suspended");
                 begin_time_slice(50);
@@ -40,7 +40,7 @@ fn a_dropped_task_ends_and_frees_what_it_owns() {
     let held = owned.clone();
     begin_time_slice(50);
     let progress = Task::start(move || (exhaust_work_limit(u64::MAX), held));
-    assert!(matches!(&progress, Progress::Suspended(task) if task.call_work_used() > 0));
+    assert!(matches!(&progress, TimeSliceResult::Suspended(task) if task.instructions_used() > 0));
     drop(progress);
     assert_eq!(Rc::strong_count(&owned), 1);
     assert_eq!(exhaust_work_limit(25), 30);
@@ -61,8 +61,8 @@ fn pause_hook_applies_only_within_its_scope() {
         wrapped.get()
     });
     for _ in 0..5 {
-        let Progress::Suspended(task) = progress else { panic!("each charge suspends it") };
+        let TimeSliceResult::Suspended(task) = progress else { panic!("each charge suspends it") };
         progress = task.resume();
     }
-    assert!(matches!(progress, Progress::Done(3)));
+    assert!(matches!(progress, TimeSliceResult::Done(3)));
 }

@@ -11,34 +11,34 @@ use sunstar_base::collections::ColdSort;
 use crate::digest::Problem;
 use crate::rules::{self, join_truncated};
 
-/// The pseudo-rule for problems that `ctl health` detects itself: an unresponsive or unready node or shard master.
+/// The rule name shown for problems found by `ctl health` itself, such as an unready node or silent shard master.
 pub const SYMPTOM_RULE: &str = "symptom";
 
 /// A health rule that is a root cause, and the rules whose problems it explains.
 struct RootCause {
     cause: &'static str,
-    /// The health rules that count as symptoms of this cause, but only on the nodes that the cause affects.
-    local_symptoms: &'static [&'static str],
+    /// The health rules whose problems this root cause explains, if they concern the same nodes as the cause.
+    same_node_symptoms: &'static [&'static str],
     /// The health rules that count as symptoms of this cause on any node.
-    global_symptoms: &'static [&'static str],
+    any_node_symptoms: &'static [&'static str],
 }
 
 /// The root causes in priority order. A problem is attributed to the first one that matches.
 const ROOT_CAUSES: &[RootCause] = &[
     RootCause {
         cause: "node_refused",
-        local_symptoms: &["node_down", "replica_down", "replica_in_doubt"],
-        global_symptoms: &["awaiting_members", "no_leader", SYMPTOM_RULE],
+        same_node_symptoms: &["node_down", "replica_down", "replica_in_doubt"],
+        any_node_symptoms: &["awaiting_members", "no_leader", SYMPTOM_RULE],
     },
     RootCause {
         cause: "awaiting_members",
-        local_symptoms: &["node_down", "replica_down"],
-        global_symptoms: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],
+        same_node_symptoms: &["node_down", "replica_down"],
+        any_node_symptoms: &["majority_down", "no_leader", "replica_in_doubt", SYMPTOM_RULE],
     },
     RootCause {
         cause: "majority_down",
-        local_symptoms: &["node_down", "replica_down"],
-        global_symptoms: &[
+        same_node_symptoms: &["node_down", "replica_down"],
+        any_node_symptoms: &[
             "no_leader",
             "commit_stalled",
             "lane_lagging",
@@ -49,17 +49,25 @@ const ROOT_CAUSES: &[RootCause] = &[
     },
     RootCause {
         cause: "node_down",
-        local_symptoms: &["replica_down"],
-        global_symptoms: &["no_leader", SYMPTOM_RULE],
+        same_node_symptoms: &["replica_down"],
+        any_node_symptoms: &["no_leader", SYMPTOM_RULE],
     },
     RootCause {
         cause: "drained_node_down",
-        local_symptoms: &["replica_down"],
-        global_symptoms: &[],
+        same_node_symptoms: &["replica_down"],
+        any_node_symptoms: &[],
     },
-    RootCause { cause: "catching_up", local_symptoms: &["replica_lagging"], global_symptoms: &[] },
-    RootCause { cause: "disk_stalled", local_symptoms: &["replica_lagging"], global_symptoms: &[] },
-    RootCause { cause: "no_leader", local_symptoms: &[], global_symptoms: &[SYMPTOM_RULE] },
+    RootCause {
+        cause: "catching_up",
+        same_node_symptoms: &["replica_lagging"],
+        any_node_symptoms: &[],
+    },
+    RootCause {
+        cause: "disk_stalled",
+        same_node_symptoms: &["replica_lagging"],
+        any_node_symptoms: &[],
+    },
+    RootCause { cause: "no_leader", same_node_symptoms: &[], any_node_symptoms: &[SYMPTOM_RULE] },
 ];
 
 /// Returns one summary for each cause, the most urgent first, and sets each problem's `cause` to its summary's rule.
@@ -84,7 +92,7 @@ impl RootCause {
     fn attribute_problems(&self, problems: &mut [Problem]) {
         let mut caused = problems.iter().filter(|it| it.cause == self.cause).peekable();
         let Some(&first) = caused.peek() else { return };
-        // Collect the nodes that the root cause affects, because symptoms on other nodes are reported separately.
+        // Collect the nodes that the root cause names. A symptom on any other node is not attributed to it.
         let nodes: Vec<NodeId> = match extract_node_ids(&first.subject).next() {
             Some(_) => caused.flat_map(|it| extract_node_ids(&it.subject)).collect(),
             None => caused.flat_map(|it| extract_node_ids(&it.message)).collect(),
@@ -92,8 +100,8 @@ impl RootCause {
         for problem in problems.iter_mut().filter(|it| it.cause == it.rule) {
             let rule = problem.rule.as_str();
             let is_affected = extract_node_ids(&problem.subject).any(|node| nodes.contains(&node));
-            let is_local_effect = is_affected && self.local_symptoms.contains(&rule);
-            if is_local_effect || self.global_symptoms.contains(&rule) {
+            let is_local_effect = is_affected && self.same_node_symptoms.contains(&rule);
+            if is_local_effect || self.any_node_symptoms.contains(&rule) {
                 self.cause.clone_into(&mut problem.cause);
             }
         }
@@ -162,8 +170,7 @@ mod tests {
     #[test]
     fn root_causes_refer_to_existing_rules() {
         for it in ROOT_CAUSES {
-            for &name in [&[it.cause], it.local_symptoms, it.global_symptoms].into_iter().flatten()
-            {
+            for name in [&[it.cause], it.same_node_symptoms, it.any_node_symptoms].concat() {
                 let exists = rules::all_rules().any(|rule| rule.name == name);
                 assert!(name == SYMPTOM_RULE || exists, "{name}");
             }
@@ -184,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_majority_explains_only_the_nodes_that_it_names() {
+    fn lost_majority_is_the_root_cause_only_for_its_missing_nodes() {
         let problems = [
             ("majority_down", "g0", "g0 has no majority without n2,n3"),
             ("majority_down", "g1", "g1 has no majority without n3,n4"),
@@ -202,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_is_as_urgent_as_its_worst_effect_and_names_it() {
+    fn a_root_cause_takes_the_severity_of_its_worst_symptom_and_names_it() {
         let problems = [
             ("no_leader", "g0", "group g0 has no leader"),
             ("no_leader", "g1", "group g1 has no leader"),

@@ -70,7 +70,7 @@ impl CommandStats {
         self.errors.values().sum()
     }
 
-    pub(crate) fn count_for_error(&self, name: &str) -> u64 {
+    pub(crate) fn error_count_by_name(&self, name: &str) -> u64 {
         self.errors.get(name).copied().unwrap_or(0)
     }
 

@@ -12,7 +12,7 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 use crate::report::CoreReport;
 use crate::rules::{self, Severity};
-use crate::sample::{DiskSpace, Sample, SampleSpan};
+use crate::sample::{DiskSpace, Sample, SampleInterval};
 use crate::usage::{GroupSlotUsage, KeyspaceUsage};
 
 /// A node's state, problems and recent history. Times are Unix milliseconds by its own clock.
@@ -50,7 +50,7 @@ pub(crate) struct NodeStats {
     pub cores: Vec<CoreLoad>,
     /// Cross-group transaction statistics; `None` until the node has taken part in one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cross_group: Option<CrossGroupLoad>,
+    pub cross_group: Option<CrossGroupTxnStats>,
     /// The node's Redis listeners; `None` for nodes of older releases.
     pub redis_listeners: Option<Vec<RedisListener>>,
 }
@@ -76,7 +76,7 @@ impl RedisListener {
 /// Statistics of the cross-group transactions that the node coordinates, and of the prepared ones in groups that it leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CrossGroupLoad {
+pub(crate) struct CrossGroupTxnStats {
     /// The transactions committed since the node started.
     pub transactions: u64,
     pub conflicts: u64,
@@ -118,7 +118,7 @@ pub(crate) struct LeaderReport {
 pub(crate) type HistoryPoint = [u64; 6];
 
 /// The number of leading [`HistoryPoint`] elements that are summed across nodes. The rest use the maximum.
-pub(crate) const SUMMED_RATE_COUNT: usize = 2;
+pub(crate) const SUMMED_HISTORY_FIELD_COUNT: usize = 2;
 
 /// A health rule violation that has outlasted the rule's grace period.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -166,8 +166,8 @@ impl HealthDigest {
     }
 
     /// Builds a health summary from the sample at the end of `span`, without problems or history.
-    pub(crate) fn from_span(
-        span: &SampleSpan<'_>,
+    pub(crate) fn from_sample_interval(
+        span: &SampleInterval<'_>,
         redis_listeners: &[RedisListener],
         usage: KeyspaceUsage,
     ) -> Self {
@@ -188,7 +188,7 @@ impl HealthDigest {
                 uptime_s: report.uptime_s,
                 volume: span.to.host.disk_space,
                 cores: report.cores.iter().map(core).collect(),
-                cross_group: CrossGroupLoad::from_span(span),
+                cross_group: CrossGroupTxnStats::from_sample_interval(span),
                 redis_listeners: Some(redis_listeners.to_vec()),
             },
             forecast: report.keys.forecast,
@@ -201,7 +201,7 @@ impl HealthDigest {
     }
 
     /// Adds `by_ms` to all timestamps in the health summary, to correct for the clock offset between nodes.
-    pub(crate) fn shift_times(mut self, by_ms: i64) -> Self {
+    pub(crate) fn shift_timestamps(mut self, by_ms: i64) -> Self {
         let points = self.history.iter_mut().map(|(at_ms, _)| at_ms);
         let events = self.events.iter_mut().map(|event| &mut event.at_ms);
         for at_ms in points.chain(events).chain([&mut self.at_ms]) {
@@ -211,8 +211,8 @@ impl HealthDigest {
     }
 }
 
-impl CrossGroupLoad {
-    fn from_span(span: &SampleSpan<'_>) -> Option<Self> {
+impl CrossGroupTxnStats {
+    fn from_sample_interval(span: &SampleInterval<'_>) -> Option<Self> {
         let transactions = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.committed);
         let conflicts = |it: &Sample| it.report.sum(|core| core.meters.txn_stats.conflicts);
         let ages = span.to.report.cores.iter().map(|core| core.meters.txn_stats.oldest_prepare_ms);
@@ -221,7 +221,7 @@ impl CrossGroupLoad {
             conflicts: conflicts(span.to),
             transactions_per_s: span.per_second(span.increase(transactions)),
             conflicts_per_s: span.per_second(span.increase(conflicts)),
-            held_slots: span.to.report.sum(|core| core.meters.txn_stats.prepared_slots),
+            held_slots: span.to.report.sum(|core| core.meters.txn_stats.slots_with_prepared_txns),
             oldest_hold_ms: ages.max().unwrap_or(0),
         };
         (load != Self::default()).then_some(load)
@@ -247,7 +247,7 @@ impl LeaderReport {
     }
 }
 
-pub(crate) fn rates_of(span: &SampleSpan<'_>) -> HistoryPoint {
+pub(crate) fn rates_of(span: &SampleInterval<'_>) -> HistoryPoint {
     let (durations, micros) =
         (span.command_durations(), |it: Option<Micros>| it.map_or(0, |it| it.0));
     [

@@ -19,7 +19,7 @@ pub struct Scrape {
     /// The node's sample. `None` if a core did not respond, in which case only health metrics are exported.
     pub sample: Option<Sample>,
     /// The result of the health rules.
-    pub digest: Arc<HealthDigest>,
+    pub health_digest: Arc<HealthDigest>,
     /// Whether to include series per group, of which there may be thousands.
     pub per_group_series: bool,
 }
@@ -38,7 +38,7 @@ impl Scrape {
 
     fn series(&self, source: &MetricSource) -> Vec<Series> {
         let sample = match (source, &self.sample) {
-            (MetricSource::Health, _) => return self.health(),
+            (MetricSource::Health, _) => return self.health_rule_series(),
             (_, None) => return Vec::new(),
             (_, Some(sample)) => sample,
         };
@@ -49,19 +49,19 @@ impl Scrape {
             MetricSource::LeaderSum(value) => {
                 single(report.led_groups().map(|(_, it)| value(it)).sum::<u64>().into())
             }
-            MetricSource::Core(value) => {
+            MetricSource::PerCore(value) => {
                 let cores = report.cores.iter();
                 cores.map(|it| (vec![it.status.core.0.to_string()], value(it))).collect()
             }
-            MetricSource::Peer(value) => {
+            MetricSource::PerPeer(value) => {
                 // Export only monitored peers: all node pairs would be too many series, and most are not measured.
                 let watched = report.peers.iter().filter(|peer| peer.watched);
                 watched.map(|it| (vec![it.node.to_string()], value(it))).collect()
             }
-            MetricSource::Replica(value) if self.per_group_series => {
+            MetricSource::PerReplica(value) if self.per_group_series => {
                 report.replicas().map(|it| (vec![it.group.to_string()], value(it))).collect()
             }
-            MetricSource::Member(value) if self.per_group_series => {
+            MetricSource::PerMember(value) if self.per_group_series => {
                 let members = report
                     .led_groups()
                     .flat_map(|(led, _)| led.replicas.iter().map(|it| (led.group, it)));
@@ -70,13 +70,15 @@ impl Scrape {
                     .collect()
             }
             MetricSource::Labelled(_, series) => series(sample),
-            MetricSource::Replica(_) | MetricSource::Member(_) | MetricSource::Health => Vec::new(),
+            MetricSource::PerReplica(_) | MetricSource::PerMember(_) | MetricSource::Health => {
+                Vec::new()
+            }
         }
     }
 
-    fn health(&self) -> Vec<Series> {
+    fn health_rule_series(&self) -> Vec<Series> {
         let series = |rule: &Rule| {
-            let count = self.digest.problem_counts.get(rule.name).copied().unwrap_or(0);
+            let count = self.health_digest.problem_counts.get(rule.name).copied().unwrap_or(0);
             (vec![rule.name.to_owned(), rule.severity.name().to_owned()], count.into())
         };
         rules::all_rules().filter(|rule| rule.alert_after.is_some()).map(series).collect()

@@ -6,7 +6,9 @@ use sunstar_base::histogram::Histogram;
 use sunstar_peering::ClockOffset;
 use sunstar_reactor::{GroupStatus, MemberProgress};
 
-use self::MetricSource::{Core, CoreSum, Health, Labelled, LeaderSum, Member, Node, Peer, Replica};
+use self::MetricSource::{
+    CoreSum, Health, Labelled, LeaderSum, Node, PerCore, PerMember, PerPeer, PerReplica,
+};
 use crate::report::{CoreReport, PeerReport};
 use crate::sample::Sample;
 use crate::supervision::backup_age_s;
@@ -26,10 +28,10 @@ pub(crate) enum MetricSource {
     CoreSum(fn(&CoreReport) -> u64),
     /// One series: the sum over the groups that this node leads, so that summing nodes gives the cluster total.
     LeaderSum(fn(&GroupStatus) -> u64),
-    Core(fn(&CoreReport) -> MetricValue),
-    Peer(fn(&PeerReport) -> MetricValue),
-    Replica(fn(&GroupStatus) -> MetricValue),
-    Member(fn(&MemberProgress) -> MetricValue),
+    PerCore(fn(&CoreReport) -> MetricValue),
+    PerPeer(fn(&PeerReport) -> MetricValue),
+    PerReplica(fn(&GroupStatus) -> MetricValue),
+    PerMember(fn(&MemberProgress) -> MetricValue),
     Labelled(&'static [&'static str], fn(&Sample) -> Vec<Series>),
     Health,
 }
@@ -111,9 +113,16 @@ const COMMAND_METRICS: &[MetricFamily] = &[
         .help("Reads of several groups that needed no hold"),
     counter("sunstar_cross_group_conflicts", CoreSum(|it| it.meters.txn_stats.conflicts))
         .help("Times that such a transaction met a lock, or was taken for abandoned"),
-    counter("sunstar_cross_group_resolved", CoreSum(|it| it.meters.txn_stats.resolved_abandoned))
-        .help("Times that this node has finished one that was abandoned or in doubt"),
-    gauge("sunstar_cross_group_held_slots", CoreSum(|it| it.meters.txn_stats.prepared_slots)).help(
+    counter(
+        "sunstar_cross_group_resolved",
+        CoreSum(|it| it.meters.txn_stats.abandoned_txns_resolved),
+    )
+    .help("Times that this node has finished one that was abandoned or in doubt"),
+    gauge(
+        "sunstar_cross_group_held_slots",
+        CoreSum(|it| it.meters.txn_stats.slots_with_prepared_txns),
+    )
+    .help(
         "Slots that keep the record of a prepared transaction, in the groups that this node leads",
     ),
     gauge("sunstar_cross_group_oldest_hold_seconds", Node(oldest_prepared_txn_age))
@@ -154,67 +163,67 @@ const DATA_METRICS: &[MetricFamily] = &[
 ];
 
 const CORE_METRICS: &[MetricFamily] = &[
-    counter("sunstar_core_busy_seconds", Core(|it| it.meters.busy_time.into()))
+    counter("sunstar_core_busy_seconds", PerCore(|it| it.meters.busy_time.into()))
         .help("CPU time without idle polling; its rate is the busy share"),
-    counter("sunstar_core_queued_seconds", Core(|it| it.meters.run_queue_time.into()))
+    counter("sunstar_core_queued_seconds", PerCore(|it| it.meters.run_queue_time.into()))
         .help("Time in which the core had work and waited for a CPU"),
-    counter("sunstar_core_turns", Core(|it| it.status.turns.into()))
+    counter("sunstar_core_turns", PerCore(|it| it.status.turns.into()))
         .help("Iterations of the event loop that had work"),
-    counter("sunstar_core_stalls", Core(|it| it.stalls.into()))
+    counter("sunstar_core_stalls", PerCore(|it| it.stalls.into()))
         .help("Gaps of over a second between two timer ticks"),
-    counter("sunstar_core_system_calls", Core(|it| it.system_calls.into()))
+    counter("sunstar_core_system_calls", PerCore(|it| it.system_calls.into()))
         .help("System calls that waited, accepted, moved bytes or woke a core"),
-    counter("sunstar_core_messages", Core(|it| it.meters.messages_sent.into()))
+    counter("sunstar_core_messages", PerCore(|it| it.meters.messages_sent.into()))
         .help("Messages sent to other cores of the node"),
-    counter("sunstar_core_applied_commands", Core(|it| it.status.commands.into()))
+    counter("sunstar_core_applied_commands", PerCore(|it| it.status.commands.into()))
         .help("Commands applied, as leader or follower"),
-    counter("sunstar_core_reads", Core(|it| it.status.reads.into()))
+    counter("sunstar_core_reads", PerCore(|it| it.status.reads.into()))
         .help("Reads answered without the log"),
-    gauge("sunstar_core_replicas", Core(|it| it.status.groups.len().into()))
+    gauge("sunstar_core_replicas", PerCore(|it| it.status.groups.len().into()))
         .help("Replicas hosted"),
-    gauge("sunstar_core_leaders", Core(|it| it.meters.led_groups.len().into()))
+    gauge("sunstar_core_leaders", PerCore(|it| it.meters.led_groups.len().into()))
         .help("Replicas that lead their group"),
-    gauge("sunstar_core_connections", Core(|it| it.connections.into()))
+    gauge("sunstar_core_connections", PerCore(|it| it.connections.into()))
         .help("Open connections with clients and nodes"),
-    gauge("sunstar_core_queue_bytes", Core(|it| it.status.under_way_bytes.into()))
+    gauge("sunstar_core_queue_bytes", PerCore(|it| it.status.under_way_bytes.into()))
         .help("Waiting requests and unapplied entries"),
-    gauge("sunstar_core_queue_limit_bytes", Core(|it| it.status.under_way_max.into()))
+    gauge("sunstar_core_queue_limit_bytes", PerCore(|it| it.status.under_way_max.into()))
         .help("Queue size at which requests are refused"),
-    gauge("sunstar_core_state_bytes", Core(|it| it.status.state_bytes.into()))
+    gauge("sunstar_core_state_bytes", PerCore(|it| it.status.state_bytes.into()))
         .help("Memory for keys, values and sessions"),
-    gauge("sunstar_core_state_limit_bytes", Core(|it| it.status.memory_max.into()))
+    gauge("sunstar_core_state_limit_bytes", PerCore(|it| it.status.memory_max.into()))
         .help("The core's share of `--memory`, which follows its state"),
-    gauge("sunstar_core_client_buffer_bytes", Core(|it| it.client_buffers_bytes.into()))
+    gauge("sunstar_core_client_buffer_bytes", PerCore(|it| it.client_buffers_bytes.into()))
         .help("Partial requests and unsent replies"),
-    gauge("sunstar_core_link_buffer_bytes", Core(|it| it.link_buffers_bytes.into()))
+    gauge("sunstar_core_link_buffer_bytes", PerCore(|it| it.link_buffers_bytes.into()))
         .help("Buffers to and from other nodes"),
-    gauge("sunstar_core_log_cache_bytes", Core(|it| it.status.entries_in_memory_bytes.into()))
+    gauge("sunstar_core_log_cache_bytes", PerCore(|it| it.status.entries_in_memory_bytes.into()))
         .help("Log entries held in memory"),
-    gauge("sunstar_core_log_size_bytes", Core(|it| it.status.log_size_bytes.into()))
+    gauge("sunstar_core_log_size_bytes", PerCore(|it| it.status.log_size_bytes.into()))
         .help("Log segments in use"),
-    counter("sunstar_core_log_written_bytes", Core(|it| it.status.log_bytes.into()))
+    counter("sunstar_core_log_written_bytes", PerCore(|it| it.status.log_bytes.into()))
         .help("Bytes made durable in the log"),
     histogram(
         "sunstar_core_log_write_duration_seconds",
-        Core(|it| it.meters.log_write_times.into()),
+        PerCore(|it| it.meters.log_write_times.into()),
     )
     .help("Time until a log write is durable"),
     counter(
         "sunstar_core_log_segment_wait_seconds",
-        Core(|it| Micros::from_millis(it.status.log_segment_wait_ms).into()),
+        PerCore(|it| Micros::from_millis(it.status.log_segment_wait_ms).into()),
     )
     .help("Time that the log waited for a new segment"),
-    counter("sunstar_core_snapshots", Core(|it| it.status.snapshots.into()))
+    counter("sunstar_core_snapshots", PerCore(|it| it.status.snapshots.into()))
         .help("Snapshots written"),
 ];
 
 const PEER_METRICS: &[MetricFamily] = &[
-    gauge("sunstar_peer_up", Peer(|it| it.up.into())).help("1 if the other node is reachable"),
-    counter("sunstar_peer_losses", Peer(|it| it.losses.into()))
+    gauge("sunstar_peer_up", PerPeer(|it| it.up.into())).help("1 if the other node is reachable"),
+    counter("sunstar_peer_losses", PerPeer(|it| it.losses.into()))
         .help("Times that the other node became unreachable"),
-    gauge("sunstar_peer_round_trip_seconds", Peer(|it| it.round_trip.into()))
+    gauge("sunstar_peer_round_trip_seconds", PerPeer(|it| it.round_trip.into()))
         .help("Duration of the last ping"),
-    gauge("sunstar_peer_clock_offset_seconds", Peer(|it| it.clock.filter(|_| it.up).into()))
+    gauge("sunstar_peer_clock_offset_seconds", PerPeer(|it| it.clock.filter(|_| it.up).into()))
         .help("How far the other node's clock is ahead"),
 ];
 
@@ -235,27 +244,28 @@ const SECURITY_METRICS: &[MetricFamily] = &[
 ];
 
 const GROUP_METRICS: &[MetricFamily] = &[
-    gauge("sunstar_group_is_leader", Replica(|it| (it.role == "leader").into()))
+    gauge("sunstar_group_is_leader", PerReplica(|it| (it.role == "leader").into()))
         .help("1 if this replica leads"),
-    gauge("sunstar_group_has_leader", Replica(|it| it.leader.is_some().into()))
+    gauge("sunstar_group_has_leader", PerReplica(|it| it.leader.is_some().into()))
         .help("1 if this replica knows a leader"),
-    gauge("sunstar_group_term", Replica(|it| it.term.0.into())).help("Raft term"),
-    gauge("sunstar_group_last_index", Replica(|it| it.last_index.0.into()))
+    gauge("sunstar_group_term", PerReplica(|it| it.term.0.into())).help("Raft term"),
+    gauge("sunstar_group_last_index", PerReplica(|it| it.last_index.0.into()))
         .help("Last entry appended; on the leader it grows by one per proposal"),
-    gauge("sunstar_group_commit_index", Replica(|it| it.commit_index.0.into()))
+    gauge("sunstar_group_commit_index", PerReplica(|it| it.commit_index.0.into()))
         .help("Last entry known to be committed"),
-    gauge("sunstar_group_applied_index", Replica(|it| it.applied_index.0.into()))
+    gauge("sunstar_group_applied_index", PerReplica(|it| it.applied_index.0.into()))
         .help("Last entry applied"),
-    gauge("sunstar_group_snapshot_index", Replica(|it| it.snapshot_index.0.into()))
+    gauge("sunstar_group_snapshot_index", PerReplica(|it| it.snapshot_index.0.into()))
         .help("Last entry covered by a snapshot"),
-    gauge("sunstar_group_keys", Replica(|it| it.keys.into())).help("Keys held"),
-    gauge("sunstar_group_sessions", Replica(|it| it.sessions.into())).help("Native sessions open"),
-    gauge("sunstar_group_slots", Replica(|it| u64::from(it.slots).into())).help("Slots served"),
-    gauge("sunstar_group_slots_arriving", Replica(|it| it.arriving.into()))
+    gauge("sunstar_group_keys", PerReplica(|it| it.keys.into())).help("Keys held"),
+    gauge("sunstar_group_sessions", PerReplica(|it| it.sessions.into()))
+        .help("Native sessions open"),
+    gauge("sunstar_group_slots", PerReplica(|it| u64::from(it.slots).into())).help("Slots served"),
+    gauge("sunstar_group_slots_arriving", PerReplica(|it| it.arriving.into()))
         .help("Slots still to receive"),
-    gauge("sunstar_group_slots_leaving", Replica(|it| it.leaving.into()))
+    gauge("sunstar_group_slots_leaving", PerReplica(|it| it.leaving.into()))
         .help("Slots still to give up"),
-    gauge("sunstar_group_member_lag_entries", Member(|it| it.lag.into()))
+    gauge("sunstar_group_member_lag_entries", PerMember(|it| it.lag.into()))
         .help("Entries that a member lacks; only on the leader"),
 ];
 
@@ -333,10 +343,10 @@ impl MetricSource {
     pub(crate) const fn labels(&self) -> &'static [&'static str] {
         match self {
             Node(_) | CoreSum(_) | LeaderSum(_) => &[],
-            Core(_) => &["core"],
-            Peer(_) => &["peer"],
-            Replica(_) => &["group"],
-            Member(_) => &["group", "member"],
+            PerCore(_) => &["core"],
+            PerPeer(_) => &["peer"],
+            PerReplica(_) => &["group"],
+            PerMember(_) => &["group", "member"],
             Labelled(labels, _) => labels,
             Health => &["rule", "severity"],
         }

@@ -6,7 +6,7 @@ use sunstar_placement::{CoreLoad, LoadForecast, NodeLoad, PlanStatus, ShardMap};
 
 use crate::report::CoreReport;
 use crate::rules::join_truncated;
-use crate::sample::{Sample, SampleSpan};
+use crate::sample::{Sample, SampleInterval};
 
 /// A report of which groups own slots, and the reason for that placement.
 #[derive(Debug, Default, Serialize)]
@@ -44,10 +44,11 @@ impl KeyPlacementReport {
 }
 
 /// Computes the node's load during `span`, for its report to the shard master.
-pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
+pub(crate) fn node_load(span: &SampleInterval<'_>) -> NodeLoad {
     let rate = |count| u32::try_from(span.per_second(count)).unwrap_or(u32::MAX);
     let core = |core| {
-        let rate_of = |counter: fn(&CoreReport) -> u64| rate(span.core_increase(core, counter));
+        let rate_of =
+            |counter: fn(&CoreReport) -> u64| rate(span.counter_increase_on_core(core, counter));
         CoreLoad {
             cpu: rate_of(|it| it.meters.busy_time.0),
             queued: rate_of(|it| it.meters.run_queue_time.0),
@@ -67,8 +68,8 @@ pub(crate) fn node_load(span: &SampleSpan<'_>) -> NodeLoad {
         cores: report.cores.iter().map(core).collect(),
         machine: host.machine_id,
         spare_cpu: rate(idle + span.increase(|it| it.report.sum(|core| core.meters.poll_time.0))),
-        pipelined: rate(
-            span.increase(|it| it.report.sum(|core| core.meters.txn_stats.ordered_commands)),
-        ),
+        pipelined: rate(span.increase(|it| {
+            it.report.sum(|core| core.meters.txn_stats.cross_slot_ordered_commands)
+        })),
     }
 }

@@ -34,7 +34,7 @@ pub use dial_tracker::DialTracker;
 pub use digest::{HealthDigest, Problem, RedisListener};
 pub use exposition::Scrape;
 pub use keys::KeyPlacementReport;
-pub use monitor::{Monitor, SAMPLE_INTERVAL};
+pub use monitor::{HealthMonitor, SAMPLE_INTERVAL};
 pub use overview::{ClusterHealth, Overview};
 pub use report::{
     CoreMetrics, CoreReport, NodeReport, PeerReport, REMOVED_MESSAGE, RejectedNode, SecurityReport,

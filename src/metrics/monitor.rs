@@ -10,7 +10,7 @@ use sunstar_placement::{NodeLoad, NodeState};
 use crate::digest::{HealthDigest, HealthEvent, HistoryPoint, Problem, RedisListener, rates_of};
 use crate::keys::node_load;
 use crate::rules::{self, Finding, Rule, RuleInput, Severity};
-use crate::sample::{Sample, SampleSpan};
+use crate::sample::{Sample, SampleInterval};
 use crate::supervision::node_state;
 use crate::usage::CommandRates;
 
@@ -20,24 +20,24 @@ pub const SAMPLE_INTERVAL: Micros = Micros::from_secs(2);
 pub(crate) const HISTORY_MAX: usize = 150;
 /// The longest interval over which health rules count recent events.
 const LOOKBACK_WINDOW: Micros = Micros::from_secs(60);
-/// The interval between the samples kept as baselines for health rules that count recent events.
-const BASELINE_INTERVAL: Micros = Micros::from_secs(10);
+/// How often a metrics sample is saved. Health checks count recent events by comparing with these older samples.
+const BASELINE_SAMPLE_INTERVAL: Micros = Micros::from_secs(10);
 const EVENTS_MAX: usize = 50;
 /// The maximum number of problems or groups listed individually, as thousands may be alike.
 pub(crate) const LISTED_ITEMS_MAX: usize = 8;
 
 /// The state from which a node's [`HealthDigest`] is built. It uses monotonic time, so clock changes do not affect it.
 #[derive(Debug, Default)]
-pub struct Monitor {
+pub struct HealthMonitor {
     node: NodeId,
     redis_listeners: Vec<RedisListener>,
     last_sample: Option<(Time, Arc<Sample>)>,
-    /// One sample per `BASELINE_INTERVAL` within `LOOKBACK_WINDOW`, oldest first, for rules that count recent events.
+    /// One sample per `BASELINE_SAMPLE_INTERVAL` within `LOOKBACK_WINDOW`, oldest first, for rules that count recent events.
     recent_samples: VecDeque<(Time, Arc<Sample>)>,
     /// The current violations of each health rule, by subject.
     findings: BTreeMap<&'static str, BTreeMap<String, ActiveFinding>>,
     /// The health summary of the latest sample, without problems or history.
-    digest: HealthDigest,
+    health_digest: HealthDigest,
     command_rates: CommandRates,
     history: VecDeque<(u64, HistoryPoint)>,
     events: VecDeque<HealthEvent>,
@@ -52,7 +52,7 @@ struct ActiveFinding {
     sample_count: u64,
 }
 
-impl Monitor {
+impl HealthMonitor {
     /// Creates a monitor without any samples.
     pub fn new(node: NodeId) -> Self {
         Self { node, ..Self::default() }
@@ -76,17 +76,17 @@ impl Monitor {
             at_ms: now.0 / 1_000,
             history: self.history.iter().copied().collect(),
             events: self.events.iter().cloned().collect(),
-            ..self.digest.clone()
+            ..self.health_digest.clone()
         };
         rules::all_rules().for_each(|rule| self.list_problems(now, rule, &mut digest));
-        digest.shift_times(wall.0.wrapping_sub(now.0).cast_signed() / 1_000)
+        digest.shift_timestamps(wall.0.wrapping_sub(now.0).cast_signed() / 1_000)
     }
 
     /// Returns the load between the previous sample and `sample`, if slot placement is automatic.
     pub fn load_since_last_sample(&self, now: Time, sample: &Sample) -> Option<NodeLoad> {
         let (at, from) =
             self.last_sample.as_ref().filter(|_| sample.report.map.layout.is_automatic())?;
-        Some(node_load(&SampleSpan { from, to: sample, duration: now.since(*at) }))
+        Some(node_load(&SampleInterval { from, to: sample, duration: now.since(*at) }))
     }
 
     /// Returns the node state to report to the shard master, if the cluster version supports that.
@@ -94,7 +94,8 @@ impl Monitor {
         let report = &self.last_sample.as_ref()?.1.report;
         // A node without replicas does not know the cluster version, so assume the newest.
         let version = report.cluster_version().map_or(ClusterVersion::NEWEST, ClusterVersion);
-        (version.rules().has_policy() && !report.removed).then(|| node_state(report, &self.digest))
+        (version.rules().has_policy() && !report.removed)
+            .then(|| node_state(report, &self.health_digest))
     }
 
     fn record_sample(&mut self, now: Time, wall_time: WallTime, mut sample: Sample) {
@@ -102,13 +103,14 @@ impl Monitor {
             sample.report.cores.iter_mut().map(|core| std::mem::take(&mut core.meters.slot_usage));
         let (cores, sample): (Vec<_>, _) = (cores.collect(), &Arc::new(sample));
         self.recent_samples.retain(|(at, _)| now.since(*at) <= LOOKBACK_WINDOW);
-        if self.recent_samples.back().is_none_or(|(at, _)| now.since(*at) >= BASELINE_INTERVAL) {
+        let newest = self.recent_samples.back();
+        if newest.is_none_or(|(at, _)| now.since(*at) >= BASELINE_SAMPLE_INTERVAL) {
             self.recent_samples.push_back((now, sample.clone()));
         }
         let (oldest, last) =
             (self.recent_samples[0].clone(), self.last_sample.replace((now, sample.clone())));
         let [last_interval, last_minute] = [last.as_ref().unwrap_or(&oldest), &oldest]
-            .map(|(at, from)| SampleSpan { from, to: sample, duration: now.since(*at) });
+            .map(|(at, from)| SampleInterval { from, to: sample, duration: now.since(*at) });
         if last.is_none() {
             let text = format!("started, version {}", sample.report.version);
             self.log_event(now, Severity::Notice, text);
@@ -116,7 +118,8 @@ impl Monitor {
         self.log_state_changes(now, &last_interval);
         push_bounded(&mut self.history, (now.0 / 1_000, rates_of(&last_interval)), HISTORY_MAX);
         let usage = self.command_rates.update(&cores, last_interval.duration);
-        self.digest = HealthDigest::from_span(&last_interval, &self.redis_listeners, usage);
+        self.health_digest =
+            HealthDigest::from_sample_interval(&last_interval, &self.redis_listeners, usage);
         let report = &sample.report;
         let input = RuleInput { node: self.node, report, wall_time, last_interval, last_minute };
         for rule in rules::all_rules() {
@@ -124,7 +127,7 @@ impl Monitor {
         }
     }
 
-    fn log_state_changes(&mut self, now: Time, step: &SampleSpan<'_>) {
+    fn log_state_changes(&mut self, now: Time, step: &SampleInterval<'_>) {
         let (before, after) = (&step.from.report, &step.to.report);
         if after.epoch != before.epoch {
             let text = format!("adopted epoch {} of the shard map", after.epoch);

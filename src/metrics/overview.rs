@@ -11,18 +11,19 @@ use sunstar_placement::{GroupInfo, NodeInfo, PlanStatus, ShardMap, SlotRange};
 
 use crate::causes;
 use crate::digest::{
-    HealthDigest, HealthEvent, HistoryPoint, LeaderReport, NodeStats, Problem, SUMMED_RATE_COUNT,
+    HealthDigest, HealthEvent, HistoryPoint, LeaderReport, NodeStats, Problem,
+    SUMMED_HISTORY_FIELD_COUNT,
 };
 use crate::keys::KeyPlacementReport;
 use crate::monitor::{HISTORY_MAX, LISTED_ITEMS_MAX, SAMPLE_INTERVAL};
 use crate::report::PeerReport;
 use crate::rules::{self, Severity};
 use crate::supervision::SupervisionReport;
-use crate::unserved_slots::{HealthReports, UnservedSlots};
+use crate::unserved_slots::{AllNodesHealth, UnservedSlots};
 use crate::usage::KeyspaceUsage;
 
 const EVENTS_MAX: usize = 100;
-const HISTORY_STEP_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
+const SAMPLE_INTERVAL_MS: u64 = SAMPLE_INTERVAL.0 / 1_000;
 
 /// The health summaries that one node has collected from the whole cluster.
 #[derive(Debug)]
@@ -36,9 +37,9 @@ pub struct ClusterHealth {
     /// The collecting node's shard map.
     pub map: Arc<ShardMap>,
     /// The collecting node's own health summary.
-    pub own_digest: Arc<HealthDigest>,
+    pub own_health_digest: Arc<HealthDigest>,
     /// The shard master's latest response to the collecting node's state report.
-    pub master_response: Option<Arc<PlanStatus>>,
+    pub shard_master_status: Option<Arc<PlanStatus>>,
     /// The other nodes, each with its latest encoded health summary.
     pub peers: Vec<(PeerReport, Option<Arc<[u8]>>)>,
     /// Whether no request for a node's summary is still in flight.
@@ -95,20 +96,21 @@ struct GroupRow {
     led: Option<LeaderReport>,
 }
 
-struct NodeSummary {
+struct NodeHealth {
     is_up: bool,
     /// The node's last health summary. If the node is down, only its history and events are valid.
     digest: Option<HealthDigest>,
 }
 
-type NodeSummaries = BTreeMap<NodeId, NodeSummary>;
+type HealthByNode = BTreeMap<NodeId, NodeHealth>;
 
 impl ClusterHealth {
     /// Decodes the nodes' health summaries, and merges them into a cluster overview.
     pub fn overview(&self) -> Overview {
-        let (parts, at_ms) = (self.decode_summaries(), self.wall_time.0 / 1_000);
+        let (parts, at_ms) = (self.decode_digests(), self.wall_time.0 / 1_000);
         let (mut problems, abridged) = self.problems(&parts);
         let down: Vec<_> = parts.iter().filter(|(_, it)| !it.is_up).map(|(&id, _)| id).collect();
+        let status = self.shard_master_status.as_deref();
         Overview {
             node: self.node,
             cluster: format!("{:016x}", self.cluster.0),
@@ -124,12 +126,8 @@ impl ClusterHealth {
             abridged,
             nodes: self.map.nodes.iter().map(|it| self.node_row(it, parts.get(&it.id))).collect(),
             groups: self.group_rows(&parts),
-            keys: KeyPlacementReport::new(
-                &self.map,
-                self.own_digest.forecast,
-                self.master_response.as_deref(),
-            ),
-            supervision: self.master_response.as_ref().map(|it| {
+            keys: KeyPlacementReport::new(&self.map, self.own_health_digest.forecast, status),
+            supervision: status.map(|it| {
                 let exposures = it.policy.zone_loss_impacts(&self.map, &down);
                 SupervisionReport::new(it, &exposures, self.wall_time)
             }),
@@ -137,49 +135,49 @@ impl ClusterHealth {
             in_transit: migrating_slots(&parts),
             unserved: self.unserved_slots(&parts, &down),
             history: merge_rate_history(&parts, at_ms),
-            events: merge_events(&parts, self.master_response.as_deref()),
+            events: merge_events(&parts, self.shard_master_status.as_deref()),
         }
     }
 
     /// Merges the nodes' data sizes and command rates. They include key names, so the overview omits them.
     pub fn keyspace_usage(&self) -> KeyspaceUsage {
-        let summaries = self.decode_summaries();
+        let summaries = self.decode_digests();
         let rows = self.group_rows(&summaries);
         let led = |node| {
             let led_rows =
                 rows.iter().filter(|row| row.led.as_ref().is_some_and(|it| it.leader == node));
             led_rows.map(|row| row.group).collect()
         };
-        let digests = summaries.iter().filter_map(|(&node, it)| Some((node, it.live_digest()?)));
+        let digests = summaries.iter().filter_map(|(&node, it)| Some((node, it.digest_if_up()?)));
         KeyspaceUsage::merged(digests.map(|(node, digest)| (&digest.usage, led(node))))
     }
 
-    fn decode_summaries(&self) -> NodeSummaries {
+    fn decode_digests(&self) -> HealthByNode {
         let peers = self.peers.iter().map(|(peer, bytes)| {
             let digest =
                 bytes.as_ref().and_then(|it| serde_json::from_slice::<HealthDigest>(it).ok());
             let ahead_ms = peer.clock.map_or(0, |clock| clock.ahead_us / 1_000);
-            let digest = digest.map(|it| it.shift_times(-ahead_ms));
-            (peer.node, NodeSummary { is_up: peer.up, digest })
+            let digest = digest.map(|it| it.shift_timestamps(-ahead_ms));
+            (peer.node, NodeHealth { is_up: peer.up, digest })
         });
-        let own_summary =
-            NodeSummary { is_up: true, digest: Some(HealthDigest::clone(&self.own_digest)) };
+        let digest = Some(HealthDigest::clone(&self.own_health_digest));
+        let own_summary = NodeHealth { is_up: true, digest };
         peers.chain([(self.node, own_summary)]).collect()
     }
 
-    fn problems(&self, summaries: &NodeSummaries) -> (Vec<Problem>, Vec<String>) {
+    fn problems(&self, summaries: &HealthByNode) -> (Vec<Problem>, Vec<String>) {
         let unreported = summaries.iter().filter(|(_, it)| it.is_up && it.digest.is_none());
         let unreported =
             unreported.map(|(&node, _)| rules::missing_report_problem(self.node, node));
         let listeners = self.map.nodes.iter().filter_map(|it| {
-            Some((it.id, summaries.get(&it.id)?.live_digest()?.load.redis_listeners.as_deref()?))
+            Some((it.id, summaries.get(&it.id)?.digest_if_up()?.load.redis_listeners.as_deref()?))
         });
-        let modes = rules::check_redis_modes(self.node, listeners);
+        let modes = rules::check_redis_modes_agree(self.node, listeners);
         // Ignore problems about removed nodes, which a stale summary may still contain.
         let members: BTreeSet<_> = self.map.nodes.iter().map(|it| it.id.to_string()).collect();
         let is_relevant =
             |it: &&Problem| members.contains(&it.subject) || !rules::is_about_peer(&it.rule);
-        let reported = live_digests(summaries).flat_map(|it| &it.problems).filter(is_relevant);
+        let reported = live_node_digests(summaries).flat_map(|it| &it.problems).filter(is_relevant);
         let mut by_rule: BTreeMap<String, BTreeMap<String, Problem>> = BTreeMap::new();
         for problem in reported.cloned().chain(unreported).chain(modes) {
             let subjects = by_rule.entry(problem.rule.clone()).or_default();
@@ -193,7 +191,7 @@ impl ClusterHealth {
         let (mut problems, mut truncated) = (Vec::new(), Vec::new());
         for (rule, subjects) in by_rule {
             let counts =
-                live_digests(summaries).filter_map(|it| it.problem_counts.get(&rule).copied());
+                live_node_digests(summaries).filter_map(|it| it.problem_counts.get(&rule).copied());
             if counts.fold(subjects.len(), usize::max) > LISTED_ITEMS_MAX {
                 truncated.push(rule);
             }
@@ -206,17 +204,18 @@ impl ClusterHealth {
         (problems, truncated)
     }
 
-    fn unserved_slots(&self, summaries: &NodeSummaries, down: &[NodeId]) -> Option<UnservedSlots> {
+    fn unserved_slots(&self, summaries: &HealthByNode, down: &[NodeId]) -> Option<UnservedSlots> {
         let outdated =
             summaries.values().filter(|it| !it.is_up).filter_map(|it| it.digest.as_ref());
-        let (digests, stale_digests) = (live_digests(summaries).collect(), outdated.collect());
-        let reports = HealthReports { down_nodes: down, digests, stale_digests };
+        let node_digests = live_node_digests(summaries).collect();
+        let down_node_digests = outdated.collect();
+        let reports = AllNodesHealth { down_nodes: down, node_digests, down_node_digests };
         UnservedSlots::find(&self.map, &reports)
     }
 
-    fn node_row(&self, info: &NodeInfo, summary: Option<&NodeSummary>) -> NodeRow {
-        let digest = summary.and_then(NodeSummary::live_digest);
-        let policy = self.master_response.as_ref().map(|it| &it.policy);
+    fn node_row(&self, info: &NodeInfo, summary: Option<&NodeHealth>) -> NodeRow {
+        let digest = summary.and_then(NodeHealth::digest_if_up);
+        let policy = self.shard_master_status.as_ref().map(|it| &it.policy);
         NodeRow {
             node: info.id,
             address: info.client_address.clone(),
@@ -230,9 +229,9 @@ impl ClusterHealth {
         }
     }
 
-    fn group_rows(&self, summaries: &NodeSummaries) -> Vec<GroupRow> {
+    fn group_rows(&self, summaries: &HealthByNode) -> Vec<GroupRow> {
         // Summaries differ in age, so two nodes may claim to lead a group. The higher term wins.
-        let mut claims: Vec<_> = live_digests(summaries).flat_map(|it| &it.groups).collect();
+        let mut claims: Vec<_> = live_node_digests(summaries).flat_map(|it| &it.groups).collect();
         claims.cold_sort_by_key(|claim| claim.term);
         let mut newest = BTreeMap::new();
         newest.extend(claims.into_iter().map(|claim| (claim.group, claim)));
@@ -248,8 +247,8 @@ impl ClusterHealth {
     }
 }
 
-impl NodeSummary {
-    fn live_digest(&self) -> Option<&HealthDigest> {
+impl NodeHealth {
+    fn digest_if_up(&self) -> Option<&HealthDigest> {
         self.digest.as_ref().filter(|_| self.is_up)
     }
 
@@ -264,14 +263,14 @@ impl NodeSummary {
     }
 }
 
-fn live_digests(summaries: &NodeSummaries) -> impl Iterator<Item = &HealthDigest> {
-    summaries.values().filter_map(NodeSummary::live_digest)
+fn live_node_digests(summaries: &HealthByNode) -> impl Iterator<Item = &HealthDigest> {
+    summaries.values().filter_map(NodeHealth::digest_if_up)
 }
 
 /// Merges the migrating slot ranges. Source and destination both report them, since either may lack a leader.
-fn migrating_slots(summaries: &NodeSummaries) -> Vec<SlotRange> {
+fn migrating_slots(summaries: &HealthByNode) -> Vec<SlotRange> {
     let mut ranges: Vec<_> =
-        live_digests(summaries).flat_map(|it| it.in_transit.iter().copied()).collect();
+        live_node_digests(summaries).flat_map(|it| it.in_transit.iter().copied()).collect();
     ranges.cold_sort();
     ranges.dedup_by(|&mut (first, last, group), (_, end, owner)| {
         let joins = group == *owner && first <= end.saturating_add(1);
@@ -283,21 +282,21 @@ fn migrating_slots(summaries: &NodeSummaries) -> Vec<SlotRange> {
     ranges
 }
 
-fn merge_rate_history(summaries: &NodeSummaries, now_ms: u64) -> Vec<(u64, Option<HistoryPoint>)> {
+fn merge_rate_history(summaries: &HealthByNode, now_ms: u64) -> Vec<(u64, Option<HistoryPoint>)> {
     let merge = |a: HistoryPoint, b: HistoryPoint| {
         std::array::from_fn(|i| {
-            if i < SUMMED_RATE_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
+            if i < SUMMED_HISTORY_FIELD_COUNT { a[i].saturating_add(b[i]) } else { a[i].max(b[i]) }
         })
     };
     let at = |at_ms| (at_ms, summaries.values().filter_map(|it| it.rates_at(at_ms)).reduce(merge));
     // Skip the oldest two points: nodes sample at different times, so some have no data for them.
     let steps = (0..HISTORY_MAX as u64 - 2).rev();
-    let latest_step = now_ms / HISTORY_STEP_MS;
-    steps.map(|back| at(latest_step.saturating_sub(back) * HISTORY_STEP_MS)).collect()
+    let latest_step = now_ms / SAMPLE_INTERVAL_MS;
+    steps.map(|back| at(latest_step.saturating_sub(back) * SAMPLE_INTERVAL_MS)).collect()
 }
 
 /// Merges the nodes' events with the shard master's automatic actions, which get node ID 0.
-fn merge_events(summaries: &NodeSummaries, plan_status: Option<&PlanStatus>) -> Vec<HealthEvent> {
+fn merge_events(summaries: &HealthByNode, plan_status: Option<&PlanStatus>) -> Vec<HealthEvent> {
     let step = |(at_ms, text)| HealthEvent { at_ms, text, ..HealthEvent::default() };
     let steps: Vec<_> =
         plan_status.into_iter().flat_map(|it| &it.steps).cloned().map(step).collect();

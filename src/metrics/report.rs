@@ -117,7 +117,7 @@ pub struct CoreMetrics {
     pub dropped_clients: u64,
     /// Connections closed for malformed frames or a refused handshake.
     pub protocol_errors: u64,
-    /// The core's share of the counters in the node's [`SecurityReport`].
+    /// This core's counts of denied access, which are summed into the node's [`SecurityReport`].
     pub denials: SecurityReport,
     /// The result counts and latencies of native-protocol commands.
     pub native_commands: NativeCommandStats,
@@ -133,7 +133,7 @@ pub struct CoreMetrics {
     pub led_groups: Vec<GroupMembers>,
     /// The slots still migrating into or out of the groups that the core leads.
     pub migrating_slots: Vec<SlotRun>,
-    /// Data sizes and command counts by slot. Filled only in reports for the sampler.
+    /// Data sizes and command counts by slot. Filled only when the metrics sampling thread requests the report.
     pub slot_usage: CoreUsage,
 }
 
@@ -212,7 +212,7 @@ impl NodeReport {
     }
 
     pub(crate) fn replica(&self, group: GroupId) -> Option<&GroupStatus> {
-        let home = ShardMap::home_core(group, self.smp);
+        let home = ShardMap::core_of_group(group, self.smp);
         let groups = &self.cores.get(usize::from(home.0))?.status.groups;
         groups.binary_search_by_key(&group, |it| it.group).ok().map(|at| &groups[at])
     }

@@ -18,15 +18,15 @@ const PENDING_MAX: usize = 1 << 18;
 #[derive(Debug, Default)]
 pub struct RequestTracker {
     /// The arrival time and commands of unanswered requests, by connection and request ID.
-    pending: BTreeMap<(ConnectionId, u64), (Time, FrameContent)>,
-    counts: NativeCommandStats,
+    pending: BTreeMap<(ConnectionId, u64), (Time, RequestedCommands)>,
+    command_stats: NativeCommandStats,
 }
 
 #[derive(Debug)]
-enum FrameContent {
+enum RequestedCommands {
     /// The kind of each operation in the frame, by its wire number.
     Operations(Vec<u8>),
-    SessionCommand(Command),
+    OpenOrCloseSession(Command),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,10 +54,11 @@ pub struct NativeCommandStats {
 impl RequestTracker {
     /// Records the arrival of a client's request frame.
     pub fn record_request(&mut self, now: Time, connection: ConnectionId, frame: &Frame<'_>) {
+        use RequestedCommands::{OpenOrCloseSession, Operations};
         let content = match frame.kind {
-            FrameKind::OpenSession => Ok(FrameContent::SessionCommand(Command::OpenSession)),
-            FrameKind::CloseSession => Ok(FrameContent::SessionCommand(Command::CloseSession)),
-            _ => operation_kinds(frame).map(FrameContent::Operations),
+            FrameKind::OpenSession => Ok(OpenOrCloseSession(Command::OpenSession)),
+            FrameKind::CloseSession => Ok(OpenOrCloseSession(Command::CloseSession)),
+            _ => operation_kinds(frame).map(Operations),
         };
         if let (Ok(content), Ok((request, _))) = (content, peek_id_and_group(frame))
             && self.pending.len() < PENDING_MAX
@@ -71,7 +72,7 @@ impl RequestTracker {
         let mut notices = 0;
         for reply in trusted_frames(frames).filter_map(|frame| parse_reply(&frame).ok()) {
             if let Some((since, content)) = self.pending.remove(&(connection, reply.head.request)) {
-                self.counts.record_reply(&content, &reply, now.since(since));
+                self.command_stats.record_reply(&content, &reply, now.since(since));
             } else if (reply.head.request, reply.head.outcome) == (0, Outcome::Overloaded) {
                 notices += 1;
             }
@@ -85,8 +86,8 @@ impl RequestTracker {
     }
 
     /// Returns the statistics of all requests answered so far.
-    pub const fn counts(&self) -> &NativeCommandStats {
-        &self.counts
+    pub const fn command_stats(&self) -> &NativeCommandStats {
+        &self.command_stats
     }
 }
 
@@ -100,13 +101,13 @@ impl NativeCommandStats {
         self.durations.iter().map(|(command, durations)| (command.name(), durations))
     }
 
-    fn record_reply(&mut self, content: &FrameContent, reply: &ReplyView<'_>, took: Micros) {
+    fn record_reply(&mut self, content: &RequestedCommands, reply: &ReplyView<'_>, took: Micros) {
         let outcome = reply.head.outcome;
         let kinds = match content {
-            FrameContent::SessionCommand(command) => {
+            RequestedCommands::OpenOrCloseSession(command) => {
                 return self.add_frame_outcome(*command, outcome, 1, took);
             }
-            FrameContent::Operations(kinds) => kinds,
+            RequestedCommands::Operations(kinds) => kinds,
         };
         if outcome != Outcome::Ok {
             for run in kinds.chunk_by(u8::eq) {

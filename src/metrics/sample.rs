@@ -65,19 +65,23 @@ impl Sample {
 
 /// The interval between two samples of one process.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SampleSpan<'a> {
+pub(crate) struct SampleInterval<'a> {
     pub from: &'a Sample,
     pub to: &'a Sample,
     pub duration: Micros,
 }
 
-impl SampleSpan<'_> {
+impl SampleInterval<'_> {
     /// By how much a counter grew; zero if it was reset.
     pub(crate) fn increase(&self, counter: impl Fn(&Sample) -> u64) -> u64 {
         counter(self.to).saturating_sub(counter(self.from))
     }
 
-    pub(crate) fn core_increase(&self, core: &CoreReport, counter: fn(&CoreReport) -> u64) -> u64 {
+    pub(crate) fn counter_increase_on_core(
+        &self,
+        core: &CoreReport,
+        counter: fn(&CoreReport) -> u64,
+    ) -> u64 {
         self.increase(|sample| counter(&sample.report.cores[usize::from(core.status.core.0)]))
     }
 
@@ -87,8 +91,9 @@ impl SampleSpan<'_> {
     }
 
     pub(crate) fn busy_percent(&self, core: &CoreReport) -> u64 {
-        (self.core_increase(core, |it| it.meters.busy_time.0) * 100 / self.duration.0.max(1))
-            .min(100)
+        (self.counter_increase_on_core(core, |it| it.meters.busy_time.0) * 100
+            / self.duration.0.max(1))
+        .min(100)
     }
 
     pub(crate) fn command_durations(&self) -> Histogram {

@@ -27,7 +27,7 @@ pub struct SupervisionReport {
 }
 
 impl SupervisionReport {
-    /// Formats the shard master's status. `exposures` (the effects of zone failures) must match the displayed map.
+    /// Formats the shard master's status. `exposures` says what losing each zone would do under the shard map shown.
     pub fn new(plan_status: &PlanStatus, exposures: &[ZoneLossImpact], now: WallTime) -> Self {
         let next = match (&plan_status.next, plan_status.policy.is_paused) {
             (Some(step), true) => format!("paused; next would be: {step}"),
@@ -61,7 +61,9 @@ fn policy_text(policy: &Policy) -> String {
     parts.extend((!away.is_empty()).then(|| format!("away: {}", join_truncated(&away))));
     for (groups, label) in [(&policy.pinned, "pinned"), (&policy.handled, "placed by hand")] {
         let groups: Vec<&GroupId> = groups.iter().collect();
-        parts.extend((!groups.is_empty()).then(|| format!("{label}: {}", join_truncated(&groups))));
+        if !groups.is_empty() {
+            parts.push(format!("{label}: {}", join_truncated(&groups)));
+        }
     }
     parts.join("; ")
 }
@@ -71,10 +73,9 @@ pub fn zone_loss_text(ZoneLossImpact { zone, nodes, stops, slots }: &ZoneLossImp
     let groups: Vec<_> = stops.iter().filter(|&&group| group != META).collect();
     let share = (slots * 100).div_ceil(SLOT_COUNT.into());
     let mut parts = Vec::from_iter(stops.contains(&META).then(|| "the shard master".to_owned()));
-    parts.extend(
-        (!groups.is_empty())
-            .then(|| format!("{} with {share}% of the slots", join_truncated(&groups))),
-    );
+    if !groups.is_empty() {
+        parts.push(format!("{} with {share}% of the slots", join_truncated(&groups)));
+    }
     let stopped = if parts.is_empty() { "nothing".to_owned() } else { parts.join(", and ") };
     format!("the loss of zone {zone} ({}) would stop {stopped}", join_truncated(nodes))
 }

@@ -26,17 +26,17 @@ pub(crate) struct UnservedSlots {
 }
 
 /// The liveness and health summaries of all nodes.
-pub(crate) struct HealthReports<'a> {
+pub(crate) struct AllNodesHealth<'a> {
     pub down_nodes: &'a [NodeId],
     /// The health summaries of the nodes that are up.
-    pub digests: Vec<&'a HealthDigest>,
+    pub node_digests: Vec<&'a HealthDigest>,
     /// The last health summaries of the nodes that are down.
-    pub stale_digests: Vec<&'a HealthDigest>,
+    pub down_node_digests: Vec<&'a HealthDigest>,
 }
 
 impl UnservedSlots {
     /// Finds the unavailable slots. Returns `None` if all slots are served.
-    pub(crate) fn find(map: &ShardMap, reports: &HealthReports<'_>) -> Option<Self> {
+    pub(crate) fn find(map: &ShardMap, reports: &AllNodesHealth<'_>) -> Option<Self> {
         let (mut groups, mut slots, mut keys, mut uncounted) = (Vec::new(), 0, 0, Vec::new());
         let mut counts = BTreeMap::<GroupId, u32>::new();
         for (first, last, group) in map.ranges() {
@@ -64,23 +64,24 @@ impl UnservedSlots {
     }
 }
 
-impl HealthReports<'_> {
+impl AllNodesHealth<'_> {
     /// Whether a group has lost its majority or is reported as leaderless. A missing report is not enough.
     fn is_unserved(&self, info: &GroupInfo) -> bool {
         let down = info.members.iter().filter(|it| self.down_nodes.contains(it)).count();
-        let is_led = || self.digests.iter().flat_map(|it| &it.groups).any(|it| it.group == info.id);
-        let is_leaderless = self.leaderless_counts(info.id).next().is_some();
-        2 * down >= info.members.len() || is_leaderless && !is_led()
+        let mut led_groups = self.node_digests.iter().flat_map(|it| &it.groups);
+        let is_leaderless = self.leaderless_key_counts(info.id).next().is_some();
+        2 * down >= info.members.len() || is_leaderless && !led_groups.any(|it| it.group == info.id)
     }
 
     fn key_count(&self, group: GroupId) -> Option<u64> {
-        let claims = self.digests.iter().chain(&self.stale_digests).flat_map(|it| &it.groups);
+        let summaries = self.node_digests.iter().chain(&self.down_node_digests);
+        let claims = summaries.flat_map(|it| &it.groups);
         let last_claim = || claims.filter(|it| it.group == group).max_by_key(|it| it.term);
-        self.leaderless_counts(group).max().or_else(|| last_claim().map(|it| it.keys))
+        self.leaderless_key_counts(group).max().or_else(|| last_claim().map(|it| it.keys))
     }
 
-    fn leaderless_counts(&self, group: GroupId) -> impl Iterator<Item = u64> {
-        let replicas = self.digests.iter().flat_map(|it| &it.leaderless);
+    fn leaderless_key_counts(&self, group: GroupId) -> impl Iterator<Item = u64> {
+        let replicas = self.node_digests.iter().flat_map(|it| &it.leaderless);
         replicas.filter(move |it| it.0 == group).map(|it| it.1)
     }
 }

@@ -26,7 +26,7 @@ const MOVING_AVERAGE_SPAN: u64 = 4;
 pub struct KeyspaceUsage {
     /// The usage of each group, ascending by ID.
     pub groups: Vec<GroupSlotUsage>,
-    /// The rates of reads that one node serves as a follower. Merging adds them to `groups`.
+    /// The rates of reads that this node serves as a follower. They are added to `groups` when node reports are combined.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) followed: Vec<GroupSlotUsage>,
     /// The most accessed keys with their commands per minute, in descending order.
@@ -64,7 +64,7 @@ pub struct TopKey {
 pub(crate) struct CommandRates {
     by_slot: Vec<u64>,
     follower_reads: BTreeMap<(GroupId, u16), u64>,
-    by_key: BTreeMap<(u16, String), u64>,
+    per_minute_by_key: BTreeMap<(u16, String), u64>,
 }
 
 impl CommandRates {
@@ -73,7 +73,7 @@ impl CommandRates {
         let share =
             |commands: u64| commands * 60_000_000 / length.0.max(1_000_000) / MOVING_AVERAGE_SPAN;
         self.by_slot.resize(SLOT_COUNT.into(), 0);
-        let others = self.follower_reads.values_mut().chain(self.by_key.values_mut());
+        let others = self.follower_reads.values_mut().chain(self.per_minute_by_key.values_mut());
         for rate in self.by_slot.iter_mut().chain(others) {
             *rate -= rate.div_ceil(MOVING_AVERAGE_SPAN);
         }
@@ -81,7 +81,7 @@ impl CommandRates {
         for (group, slots) in cores.iter().flat_map(|core| &core.groups) {
             let slots = slots.iter().map(|it| {
                 let rate = &mut self.by_slot[it.slot.position()];
-                *rate += share(it.commands.into());
+                *rate += share(it.command_count.into());
                 (it.slot.number(), it.bytes, *rate)
             });
             usage.groups.push(GroupSlotUsage { group: *group, slots: slots.collect() });
@@ -97,12 +97,12 @@ impl CommandRates {
             }
         }
         for TopKey { key, slot, amount, .. } in
-            cores.iter().flat_map(|core| &core.hot_keys).map(TopKey::from_usage)
+            cores.iter().flat_map(|core| &core.hot_keys).map(TopKey::from_key_usage)
         {
-            *self.by_key.entry((slot, key)).or_default() += share(amount);
+            *self.per_minute_by_key.entry((slot, key)).or_default() += share(amount);
         }
-        self.by_key.retain(|_, rate| *rate >= 60);
-        let hot = self.by_key.iter().map(|((slot, key), &amount)| TopKey {
+        self.per_minute_by_key.retain(|_, rate| *rate >= 60);
+        let hot = self.per_minute_by_key.iter().map(|((slot, key), &amount)| TopKey {
             key: key.clone(),
             slot: *slot,
             database: None,
@@ -110,8 +110,8 @@ impl CommandRates {
         });
         usage.hottest = hot.collect();
         usage.largest =
-            cores.iter().flat_map(|core| &core.largest_keys).map(TopKey::from_usage).collect();
-        usage.sorted()
+            cores.iter().flat_map(|core| &core.largest_keys).map(TopKey::from_key_usage).collect();
+        usage.sorted_and_truncated()
     }
 }
 
@@ -130,7 +130,7 @@ impl KeyspaceUsage {
             }
             all.largest.extend_from_slice(&usage.largest);
         }
-        let mut all = all.sorted();
+        let mut all = all.sorted_and_truncated();
         for reads in followed {
             if let Ok(at) = all.groups.binary_search_by_key(&reads.group, |it| it.group) {
                 all.groups[at].add(reads);
@@ -143,7 +143,7 @@ impl KeyspaceUsage {
         self.groups.binary_search_by_key(&group, |it| it.group).ok().map(|at| &self.groups[at])
     }
 
-    fn sorted(mut self) -> Self {
+    fn sorted_and_truncated(mut self) -> Self {
         self.groups.cold_sort_by_key(|it| it.group);
         for keys in [&mut self.hottest, &mut self.largest] {
             keys.cold_sort_by_key(|it| Reverse(it.amount));
@@ -198,7 +198,7 @@ fn sum_slot_usage(slots: &[(u16, u64, u64)]) -> (u64, u64) {
 }
 
 impl TopKey {
-    fn from_usage(&KeyUsage { slot, database, ref key, amount }: &KeyUsage) -> Self {
+    fn from_key_usage(&KeyUsage { slot, database, ref key, amount }: &KeyUsage) -> Self {
         Self { key: key.escape_ascii().to_string(), slot: slot.number(), database, amount }
     }
 }
@@ -213,10 +213,10 @@ mod tests {
     #[test]
     fn rates_approach_a_steady_load_and_a_key_that_has_cooled_is_dropped() {
         let (slot, mut averages) = (Slot::of_key(b"a\n"), CommandRates::default());
-        let mut after_a_minute = |commands: u32| {
-            let key =
-                KeyUsage { slot, database: None, key: b"a\n".to_vec(), amount: commands.into() };
-            let groups = vec![(GroupId(1), vec![SlotUsage { slot, bytes: 7, commands }])];
+        let mut after_a_minute = |command_count: u32| {
+            let amount = command_count.into();
+            let key = KeyUsage { slot, database: None, key: b"a\n".to_vec(), amount };
+            let groups = vec![(GroupId(1), vec![SlotUsage { slot, bytes: 7, command_count }])];
             let cores = [CoreUsage { groups, hot_keys: vec![key], ..CoreUsage::default() }];
             (0..30).map(|_| averages.update(&cores, Micros::from_secs(2))).last().unwrap()
         };
@@ -236,7 +236,7 @@ mod tests {
         };
         let hottest =
             |amount| vec![KeyUsage { slot: full, database: None, key: b"a".to_vec(), amount }];
-        let groups = vec![(group, vec![SlotUsage { slot: full, bytes: 7, commands: 200 }])];
+        let groups = vec![(group, vec![SlotUsage { slot: full, bytes: 7, command_count: 200 }])];
         let leader = steady(CoreUsage { groups, hot_keys: hottest(200), ..CoreUsage::default() });
         let follower_reads = vec![(group, full, 400), (group, empty, 600)];
         let reader =

@@ -31,24 +31,25 @@ use sunstar_base::{ClusterId, Micros, NodeId, Time};
 use sunstar_wire::frame::PROTOCOL_VERSION;
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply, PeerPurpose};
 
-pub use self::starting_cluster::{NewCluster, StartingCluster};
+pub use self::starting_cluster::{NewCluster, StartupClusterInfo};
 use crate::detector::silence_max;
 use crate::dialer::RECONNECT_DELAY_MAX;
-use crate::identity::Founders;
-use crate::lane_counts::InitialLaneCounts;
+use crate::identity::FoundingConfigHash;
+use crate::lane_counts::PossibleLaneCounts;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The backoff between bootstrap inquiries to a node whose answer was inconclusive.
 const INQUIRY_BACKOFF: Backoff =
     Backoff { first: Micros::from_millis(200), longest: RECONNECT_DELAY_MAX };
-/// The most time that one tick counts towards the wait for former peers. A paused process accepts no connections.
+/// The most time that one timer tick deducts from the startup wait for former peers to connect. A longer gap means that
+/// the process was paused, and could not accept their connections.
 const TICK_DURATION_MAX: Micros = Micros::from_millis(100);
 
 /// The operator's declaration of whether the cluster already exists, for a node with an empty data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InitialState {
-    /// Undeclared: the node waits for former peers to connect before it founds a cluster.
+    /// The operator has not said whether the cluster exists. The node waits for former peers before it founds one.
     #[default]
     Auto,
     /// The cluster is new, so the node does not wait for former peers to connect.
@@ -61,7 +62,7 @@ pub enum InitialState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FoundingConfig {
     /// The hash of the cluster's name and initial nodes.
-    pub founders: Founders,
+    pub founders: FoundingConfigHash,
     /// The number of groups that the operator has asked for, if any.
     pub groups: Option<u32>,
     /// Whether the cluster is known to be new, or to exist.
@@ -96,7 +97,7 @@ pub struct SettingMismatch {
 /// The founding parameters that are encoded in a cluster's ID.
 #[derive(Clone, Copy, Debug)]
 struct FoundingParameters {
-    founders: Founders,
+    founders: FoundingConfigHash,
     groups: u32,
     lanes: u16,
 }
@@ -108,22 +109,22 @@ struct FoundingParameters {
 pub struct Bootstrap {
     node: NodeId,
     founding_config: FoundingConfig,
-    lanes: InitialLaneCounts,
+    lanes: PossibleLaneCounts,
     /// The first of the initial nodes, which is the only one that may create the cluster.
     founder: NodeId,
     /// The other initial nodes, and the nodes that have connected. Nodes of different clusters may have the same ID.
     contacts: Vec<ContactedPeer>,
     /// The last node that connected from a cluster with the same founding settings. Once set, this node founds no cluster.
     last_inbound_peer: Option<(NodeId, ClusterId)>,
-    /// The last peer that reported this node as removed. Once set, this node neither founds a cluster nor takes part in
-    /// a first start, even if that peer goes down.
+    /// The last peer that reported this node as removed from its cluster. Once set, this node never creates a new
+    /// cluster or helps to start one, even if that peer goes down.
     removed_by: Option<(NodeId, ClusterId)>,
     /// The remaining time to wait for former peers to connect.
     peer_wait_remaining: Micros,
     ticked_at: Time,
-    /// The last tick spent waiting for peers of an existing cluster to connect. Queries to peers back off only
-    /// afterwards, so that the decision to create a cluster uses fresh answers.
-    last_wait_tick_at: Time,
+    /// When this node was last still waiting for members of an existing cluster to connect. Until that wait ends, it
+    /// queries its peers without backoff, so that it decides on fresh answers whether to create a new cluster.
+    last_waited_for_peers_at: Time,
 }
 
 #[derive(Debug)]
@@ -145,11 +146,11 @@ impl ContactedPeer {
 #[derive(Debug)]
 enum InquiryResult {
     /// The inquiry failed or its answer is unusable, for this reason.
-    Unusable(String),
+    FailedOrInvalid(String),
     /// The peer's cluster knows this node under another data directory. Carries the cluster's encoded shard map.
     Member(ClusterId, Option<Vec<u8>>),
     /// The peer's cluster, which has this ID, has removed this node.
-    Removed(ClusterId),
+    ThisNodeRemoved(ClusterId),
     /// The peer's cluster lists this node as an initial node, and is still waiting for it to start for the first time.
     AwaitsFirstStart(ClusterId),
     /// The cluster is running, but the peer cannot tell whether this node was a member before.
@@ -163,7 +164,7 @@ impl Bootstrap {
         node: NodeId,
         listed: impl IntoIterator<Item = (NodeId, String)>,
         founding_config: FoundingConfig,
-        lanes: InitialLaneCounts,
+        lanes: PossibleLaneCounts,
         election_timeout: Micros,
     ) -> Self {
         let contact = |(node, address)| ContactedPeer::new(now, node, address, true);
@@ -185,16 +186,16 @@ impl Bootstrap {
             removed_by: None,
             peer_wait_remaining,
             ticked_at: now,
-            last_wait_tick_at: now,
+            last_waited_for_peers_at: now,
         }
     }
 
-    /// Advances time, and returns the due inquiries with their addresses. Report each result to [`Self::handle_reply`].
+    /// Returns the hellos now due to peers, with their addresses. Report each result to [`Self::handle_reply`].
     pub fn tick(&mut self, now: Time) -> Vec<(String, PeerHello)> {
         let listened =
             now.since(std::mem::replace(&mut self.ticked_at, now)).min(TICK_DURATION_MAX);
         if self.peer_wait_remaining.0 > 0 {
-            self.last_wait_tick_at = now;
+            self.last_waited_for_peers_at = now;
         }
         self.peer_wait_remaining = Micros(self.peer_wait_remaining.0.saturating_sub(listened.0));
         let mut inquiries = Vec::new();
@@ -221,14 +222,14 @@ impl Bootstrap {
         address: &str,
         reply: Result<PeerHelloReply, String>,
     ) {
-        let at = self.contact_index(node, address).expect("contacts are never removed");
-        let answer = reply.map_or_else(InquiryResult::Unusable, |reply| {
+        let at = self.find_contacted_peer(node, address).expect("contacts are never removed");
+        let answer = reply.map_or_else(InquiryResult::FailedOrInvalid, |reply| {
             self.classify_reply(&self.contacts[at], reply)
         });
-        if let InquiryResult::Removed(cluster) = answer {
+        if let InquiryResult::ThisNodeRemoved(cluster) = answer {
             self.removed_by = Some((node, cluster));
         }
-        let pause = INQUIRY_BACKOFF.after_failing(now.since(self.last_wait_tick_at));
+        let pause = INQUIRY_BACKOFF.after_failing(now.since(self.last_waited_for_peers_at));
         let contact = &mut self.contacts[at];
         (contact.next_inquiry_at, contact.answer) = (Some(now + pause), Some(answer));
     }
@@ -241,7 +242,7 @@ impl Bootstrap {
         }
         self.last_inbound_peer = Some((hello.node, hello.cluster));
         let Some(address) = hello.address else { return };
-        if let Some(at) = self.contact_index(hello.node, &address) {
+        if let Some(at) = self.find_contacted_peer(hello.node, &address) {
             let due = &mut self.contacts[at].next_inquiry_at;
             *due = due.map(|_| now);
         } else if self.contacts.len() < NODES_MAX {
@@ -261,9 +262,9 @@ impl Bootstrap {
         let has_listened = self.peer_wait_remaining.0 == 0;
         match self.best_confirmed_clusters()[..] {
             [] => {}
-            // Unless an initial node confirms this node's membership, keep waiting: an unrelated cluster's node may
-            // have connected before the former peers did.
-            [(node, cluster)] if has_listened || self.confirming_node_count(cluster) > 0 => {
+            // Join the only cluster seen so far once the wait for peers is over, or an initial node confirms the
+            // membership. Until then it may be an unrelated cluster that just happened to connect first.
+            [(node, cluster)] if has_listened || self.membership_confirmations(cluster) > 0 => {
                 self.check_settings(node, cluster)?;
                 let map = self.answers().find_map(|(_, answer)| match answer {
                     InquiryResult::Member(id, map) if *id == cluster => map.clone(),
@@ -279,15 +280,15 @@ impl Bootstrap {
             return Ok(None);
         }
         for (node, answer) in self.answers() {
-            // This is safe: blank replicas assume that they may have lost data, so they cannot form a second copy of a
-            // group.
+            // Joining a first start is safe even if the cluster has run before: replicas with empty disks assume that
+            // they may have lost data, so they cannot restart an existing group from scratch.
             if let InquiryResult::AwaitsFirstStart(cluster) = *answer {
                 self.check_settings(node, cluster)?;
                 return Ok(Some(StartMode::FirstStart(cluster)));
             }
         }
         let none_answered =
-            self.answers().all(|(_, answer)| matches!(answer, InquiryResult::Unusable(_)));
+            self.answers().all(|(_, answer)| matches!(answer, InquiryResult::FailedOrInvalid(_)));
         let founds =
             self.founder == self.node && self.founding_config.state != InitialState::Existing;
         let founds = founds && self.last_inbound_peer.is_none() && none_answered && has_listened;
@@ -333,7 +334,7 @@ impl Bootstrap {
         }
         let contact = self.contacts.iter().find(|it| it.is_initial_node && it.node == *founder)?;
         let why = match &contact.answer {
-            Some(InquiryResult::Unusable(why)) => format!(" ({why})"),
+            Some(InquiryResult::FailedOrInvalid(why)) => format!(" ({why})"),
             _ => String::new(),
         };
         Some(format!(
@@ -342,7 +343,7 @@ impl Bootstrap {
         ))
     }
 
-    fn contact_index(&self, node: NodeId, address: &str) -> Option<usize> {
+    fn find_contacted_peer(&self, node: NodeId, address: &str) -> Option<usize> {
         self.contacts.iter().position(|contact| contact.node == node && contact.address == address)
     }
 
@@ -351,7 +352,7 @@ impl Bootstrap {
     }
 
     /// Returns the peers that report this node as a member of their cluster, each with that cluster's ID.
-    fn membership_claims(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
+    fn peers_listing_us_as_member(&self) -> impl Iterator<Item = (NodeId, ClusterId)> {
         self.answers().filter_map(|(node, answer)| match answer {
             InquiryResult::Member(cluster, _) => Some((node, *cluster)),
             _ => None,
@@ -359,19 +360,19 @@ impl Bootstrap {
     }
 
     /// Returns how many of the initial nodes report this node as a member of `cluster`.
-    fn confirming_node_count(&self, cluster: ClusterId) -> usize {
+    fn membership_confirmations(&self, cluster: ClusterId) -> usize {
         let listed = self.contacts.iter().filter(|contact| contact.is_initial_node);
         let answers = listed.filter_map(|contact| contact.answer.as_ref());
         answers.filter(|it| matches!(it, InquiryResult::Member(of, _) if *of == cluster)).count()
     }
 
-    /// Returns the clusters in which the most initial nodes confirm this node's membership, each with one of its nodes.
+    /// Returns the cluster (several on a tie) that most initial nodes say this node is in, with one such node.
     fn best_confirmed_clusters(&self) -> Vec<(NodeId, ClusterId)> {
         let clusters: VecMap<_, _> =
-            self.membership_claims().map(|(node, cluster)| (cluster, node)).collect();
-        let most = clusters.keys().map(|&cluster| self.confirming_node_count(cluster)).max();
+            self.peers_listing_us_as_member().map(|(node, cluster)| (cluster, node)).collect();
+        let most = clusters.keys().map(|&cluster| self.membership_confirmations(cluster)).max();
         let strongest =
-            clusters.iter().filter(|it| Some(self.confirming_node_count(*it.0)) == most);
+            clusters.iter().filter(|it| Some(self.membership_confirmations(*it.0)) == most);
         strongest.map(|(&cluster, &node)| (node, cluster)).collect()
     }
 
@@ -397,21 +398,22 @@ impl Bootstrap {
     fn classify_reply(&self, contact: &ContactedPeer, reply: PeerHelloReply) -> InquiryResult {
         let PeerHelloReply { cluster, has_met, came_later, .. } = reply;
         if cluster == ClusterId(0) {
-            return InquiryResult::Unusable(reply.refusal.unwrap_or_default());
+            return InquiryResult::FailedOrInvalid(reply.refusal.unwrap_or_default());
         }
         let Some(began) = self.parameters_of(cluster) else {
-            return InquiryResult::Unusable(
+            return InquiryResult::FailedOrInvalid(
                 "another cluster runs there: --cluster-name and --initial-nodes must be the same on all nodes, \
                  and stay as they were at the first start"
                     .to_owned(),
             );
         };
         if reply.node != contact.node {
-            return InquiryResult::Unusable(format!("{} answers at its address", reply.node));
+            let reason = format!("{} answers at its address", reply.node);
+            return InquiryResult::FailedOrInvalid(reason);
         }
         let is_only_founder = self.contacts.iter().all(|contact| !contact.is_initial_node);
-        // A reply without a shard map may come from a release before 0.1.4, which never sends one. Such a release has
-        // no random cluster ID, and sets neither `has_met` nor `came_later`.
+        // A reply without a shard map means that this node was removed, unless the peer is older than 0.1.4 and never
+        // sends one. A newer peer is recognized by `has_met`, `came_later` or a random cluster ID.
         let sends_maps = has_met || came_later || began.founders.has_random_id(cluster);
         match reply.map {
             Some((_, map)) if has_met || is_only_founder => {
@@ -420,7 +422,7 @@ impl Bootstrap {
             None if is_planted(PlantedBug::RetiredFounderBegins) => {
                 InquiryResult::AwaitsFirstStart(cluster)
             }
-            None if sends_maps => InquiryResult::Removed(cluster),
+            None if sends_maps => InquiryResult::ThisNodeRemoved(cluster),
             _ if came_later || !contact.is_initial_node => InquiryResult::MembershipUnknown,
             None if self.founding_config.state == InitialState::Existing => {
                 InquiryResult::Member(cluster, None)

@@ -31,7 +31,7 @@ impl ClockOffset {
     /// Returns the more precise of this estimate and `newer`. The old one's error grows with each call, since clocks
     /// drift, and it is discarded if it contradicts `newer`.
     #[must_use]
-    pub fn refine(self, newer: Self) -> Self {
+    pub fn pick_more_precise(self, newer: Self) -> Self {
         let within_us = self.within_us + self.within_us / 8 + 1;
         let agrees = self.ahead_us.abs_diff(newer.ahead_us) <= within_us + newer.within_us;
         if agrees && within_us < newer.within_us { Self { within_us, ..self } } else { newer }
@@ -89,14 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn quick_answers_are_kept_for_a_while_unless_a_clock_was_set() {
+    fn estimate_from_a_fast_ping_is_kept_for_a_while_unless_a_clock_jumps() {
         let quick = simulate_ping(50, 10, 10);
         let slow = simulate_ping(50, 900, 0);
-        assert_eq!(quick.refine(slow).ahead_us, quick.ahead_us);
-        assert_eq!(slow.refine(quick), quick);
-        let later = (0..100).fold(quick, |known, _| known.refine(slow));
+        assert_eq!(quick.pick_more_precise(slow).ahead_us, quick.ahead_us);
+        assert_eq!(slow.pick_more_precise(quick), quick);
+        let later = (0..100).fold(quick, |known, _| known.pick_more_precise(slow));
         assert!(later.within_us > quick.within_us, "it is no longer as good: {later:?}");
         let set = simulate_ping(5_000, 900, 0);
-        assert_eq!(quick.refine(set), set);
+        assert_eq!(quick.pick_more_precise(set), set);
     }
 }

@@ -6,14 +6,15 @@
 use sunstar_base::NodeId;
 use sunstar_base::collections::VecMap;
 
-/// How often pings must alternate between two connections before the first warning. Late pings on a connection that
-/// was given up alternate a few times too.
-const ALTERNATIONS_MIN: u64 = 40;
+/// How many times a node's pings must switch between two connections before it is reported as running twice. A few
+/// switches are normal after a reconnect, when late pings still arrive on the old connection.
+const SOCKET_SWITCHES_MIN: u64 = 40;
 
-/// How often a node's pings switch between two connections before the duplicate-node warning repeats: about 1 min.
-const ALTERNATIONS_PER_WARNING: u64 = 600;
+/// Pings that alternate between two connections reveal a node running twice. The warning repeats after this many
+/// alternations, or about once a minute.
+const SOCKET_SWITCHES_PER_WARNING: u64 = 600;
 
-/// The connections on which each node has pinged. `S` names a socket.
+/// Detects two processes with one node ID, by pings that alternate between connections. `S` identifies a socket.
 #[derive(Debug)]
 pub(crate) struct CloneDetector<S>(VecMap<NodeId, PingHistory<S>>);
 
@@ -22,8 +23,8 @@ struct PingHistory<S> {
     latest_socket: S,
     /// The connection on which the node's pings arrived before `latest_socket`.
     previous_socket: S,
-    /// How often the node's pings have switched back and forth between the same two connections.
-    socket_switches: u64,
+    /// How often a node's pings have alternated between two connections, a sign that two processes use its identity.
+    socket_switch_count: u64,
 }
 
 impl<S: Copy + Eq> CloneDetector<S> {
@@ -34,16 +35,16 @@ impl<S: Copy + Eq> CloneDetector<S> {
     /// Records a ping. Returns whether to warn that two processes are running as `node`.
     pub(crate) fn record_ping(&mut self, node: NodeId, socket: S) -> bool {
         let first =
-            PingHistory { latest_socket: socket, previous_socket: socket, socket_switches: 0 };
+            PingHistory { latest_socket: socket, previous_socket: socket, socket_switch_count: 0 };
         let pings = self.0.entry(node).or_insert(first);
         if socket == pings.latest_socket {
             return false;
         }
-        let socket_switches =
-            if socket == pings.previous_socket { pings.socket_switches + 1 } else { 0 };
+        let socket_switch_count =
+            if socket == pings.previous_socket { pings.socket_switch_count + 1 } else { 0 };
         let previous_socket = pings.latest_socket;
-        *pings = PingHistory { latest_socket: socket, previous_socket, socket_switches };
-        socket_switches % ALTERNATIONS_PER_WARNING == ALTERNATIONS_MIN
+        *pings = PingHistory { latest_socket: socket, previous_socket, socket_switch_count };
+        socket_switch_count % SOCKET_SWITCHES_PER_WARNING == SOCKET_SWITCHES_MIN
     }
 
     /// Forgets a node's pings, because one of its connections has closed and the socket's ID may be reused.
@@ -56,14 +57,15 @@ impl<S: Copy + Eq> CloneDetector<S> {
 mod tests {
     use super::*;
 
-    fn count_warnings(sockets: impl Iterator<Item = u32>) -> usize {
+    fn count_clone_warnings(sockets: impl Iterator<Item = u32>) -> usize {
         let mut clones = CloneDetector::new();
         sockets.filter(|&socket| clones.record_ping(NodeId(2), socket)).count()
     }
 
     #[test]
     fn two_processes_cause_a_warning_and_a_reconnect_does_not() {
-        assert_eq!(count_warnings((0..1_000).map(|ping| ping % 2)), 2);
-        assert_eq!(count_warnings((0..1_000).map(|ping| ping / 20 + ping % 2)), 0, "late pings");
+        assert_eq!(count_clone_warnings((0..1_000).map(|ping| ping % 2)), 2);
+        let reconnecting = (0..1_000).map(|ping| ping / 20 + ping % 2);
+        assert_eq!(count_clone_warnings(reconnecting), 0, "late pings");
     }
 }

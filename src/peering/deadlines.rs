@@ -8,15 +8,15 @@ const HANDSHAKE_TIMEOUT: Micros = Micros::from_secs(5);
 
 /// The handshake deadlines of recently opened sockets, oldest first. `S` identifies a socket.
 #[derive(Debug)]
-pub struct Deadlines<S>(VecDeque<(Time, S)>);
+pub struct HandshakeDeadlines<S>(VecDeque<(Time, S)>);
 
-impl<S> Default for Deadlines<S> {
+impl<S> Default for HandshakeDeadlines<S> {
     fn default() -> Self {
         Self(VecDeque::new())
     }
 }
 
-impl<S> Deadlines<S> {
+impl<S> HandshakeDeadlines<S> {
     /// Starts the handshake timeout for `socket`.
     pub fn start_handshake(&mut self, now: Time, socket: S) {
         self.0.push_back((now + HANDSHAKE_TIMEOUT, socket));

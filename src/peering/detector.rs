@@ -22,7 +22,7 @@ const TIMEOUT_RANGE: (Micros, Micros) = (Micros::from_secs(1), Micros::from_secs
 
 /// The failure detector for one other node. `S` identifies a socket.
 #[derive(Debug)]
-pub struct Detector<S> {
+pub struct FailureDetector<S> {
     dialer: Dialer<S>,
     /// When the node last replied, or when the current connection attempt began.
     reply_at: Time,
@@ -42,10 +42,10 @@ pub enum Action<S> {
     /// Send a ping with this number on this socket.
     Ping(S, u64),
     /// Close this socket, and then call `mark_down`.
-    Close(S),
+    CloseSocket(S),
 }
 
-impl<S: Copy> Detector<S> {
+impl<S: Copy> FailureDetector<S> {
     /// Returns the action that is due. Must be called at every tick.
     pub fn poll(&mut self, now: Time, silence_max: Micros) -> Action<S> {
         // If this core was paused, replies may be waiting unread in the socket, so restart the timeout.
@@ -54,9 +54,10 @@ impl<S: Copy> Detector<S> {
             self.reply_at = now;
         }
         self.polled_at = now;
+        let is_silent = now.since(self.reply_at) > silence_max;
         match (self.dialer.socket(), self.dialer.ready_socket()) {
             (None, _) if self.dialer.try_start(now) => Action::Connect,
-            (Some(token), _) if now.since(self.reply_at) > silence_max => Action::Close(token),
+            (Some(token), _) if is_silent => Action::CloseSocket(token),
             (_, Some(token)) if now.since(self.ping_at) >= PING_INTERVAL => {
                 self.ping_at = now;
                 self.pings_sent += 1;
@@ -98,7 +99,8 @@ impl<S: Copy> Detector<S> {
         (ping == self.pings_sent).then(|| now.since(self.ping_at))
     }
 
-    /// Returns a lower bound on the round-trip time of any ping, given that pings are at least `PING_INTERVAL` apart.
+    /// Returns a lower bound on the time since ping number `ping` was sent. Only the latest send time is stored, but
+    /// pings are at least `PING_INTERVAL` apart.
     pub fn round_trip_min(&self, now: Time, ping: u64) -> Micros {
         Micros(now.since(self.ping_at).0 + self.pings_sent.saturating_sub(ping) * PING_INTERVAL.0)
     }
@@ -109,7 +111,7 @@ impl<S: Copy> Detector<S> {
     }
 }
 
-impl<S> Default for Detector<S> {
+impl<S> Default for FailureDetector<S> {
     fn default() -> Self {
         let (reply_at, ping_at, polled_at) = Default::default();
         Self { dialer: Dialer::default(), reply_at, ping_at, polled_at, pings_sent: 0 }
@@ -127,50 +129,52 @@ mod tests {
 
     const TIMEOUT: Micros = Micros::from_millis(500);
 
-    fn time_at(millis: u64) -> Time {
+    fn time_at_millis(millis: u64) -> Time {
         Time(1_000_000_000) + Micros::from_millis(millis)
     }
 
-    fn connected_detector(since: Time) -> Detector<u64> {
-        let mut detector = Detector { polled_at: since, ..Detector::default() };
+    fn detector_with_peer_up(since: Time) -> FailureDetector<u64> {
+        let mut detector = FailureDetector { polled_at: since, ..FailureDetector::default() };
         detector.mark_up(since, 1);
         detector
     }
 
     #[test]
     fn a_node_is_dialled_pinged_and_declared_down() {
-        let mut detector: Detector<u64> = Detector { polled_at: time_at(0), ..Detector::default() };
-        assert_eq!(detector.poll(time_at(0), TIMEOUT), Action::Connect);
-        assert_eq!(detector.poll(time_at(10), TIMEOUT), Action::Nothing, "it is being looked up");
-        let mut detector = connected_detector(time_at(20));
+        let mut detector: FailureDetector<u64> =
+            FailureDetector { polled_at: time_at_millis(0), ..FailureDetector::default() };
+        assert_eq!(detector.poll(time_at_millis(0), TIMEOUT), Action::Connect);
+        let action = detector.poll(time_at_millis(10), TIMEOUT);
+        assert_eq!(action, Action::Nothing, "it is being looked up");
+        let mut detector = detector_with_peer_up(time_at_millis(20));
         let actions: Vec<(u64, Action<u64>)> = (30..=530)
             .step_by(10)
-            .map(|millis| (millis, detector.poll(time_at(millis), TIMEOUT)))
+            .map(|millis| (millis, detector.poll(time_at_millis(millis), TIMEOUT)))
             .filter(|(_, action)| *action != Action::Nothing)
             .collect();
         let token = 1;
         let asked = [(220, Action::Ping(token, 1)), (420, Action::Ping(token, 2))];
         assert_eq!(actions[..2], asked);
-        let closed = [(530, Action::Close(token))];
+        let closed = [(530, Action::CloseSocket(token))];
         assert_eq!(actions[2..], closed, "500 ms and a tick after it was heard");
     }
 
     #[test]
     fn a_pause_of_this_core_does_not_count_as_peer_silence() {
-        let mut detector = connected_detector(time_at(0));
-        assert_eq!(detector.poll(time_at(5_000), TIMEOUT), Action::Ping(1, 1));
-        assert_eq!(detector.poll(time_at(5_010), TIMEOUT), Action::Nothing);
+        let mut detector = detector_with_peer_up(time_at_millis(0));
+        assert_eq!(detector.poll(time_at_millis(5_000), TIMEOUT), Action::Ping(1, 1));
+        assert_eq!(detector.poll(time_at_millis(5_010), TIMEOUT), Action::Nothing);
     }
 
     #[test]
     fn a_call_that_is_not_answered_is_given_up_and_repeated_later() {
-        let mut detector = connected_detector(time_at(0));
+        let mut detector = detector_with_peer_up(time_at_millis(0));
         detector.dialer.mark_connecting(1);
-        detector.polled_at = time_at(600);
-        assert_eq!(detector.poll(time_at(610), TIMEOUT), Action::Close(1));
-        detector.dialer.mark_down(time_at(610));
-        assert_eq!(detector.poll(time_at(610), TIMEOUT), Action::Nothing);
-        assert_eq!(detector.poll(time_at(660), TIMEOUT), Action::Connect);
+        detector.polled_at = time_at_millis(600);
+        assert_eq!(detector.poll(time_at_millis(610), TIMEOUT), Action::CloseSocket(1));
+        detector.dialer.mark_down(time_at_millis(610));
+        assert_eq!(detector.poll(time_at_millis(610), TIMEOUT), Action::Nothing);
+        assert_eq!(detector.poll(time_at_millis(660), TIMEOUT), Action::Connect);
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(crate) fn settings(cluster: ClusterId, node: NodeId, incarnation: Incarnatio
         node,
         incarnation,
         core: CoreId(0),
-        smp: 1,
+        core_count: 1,
         election_timeout: Micros::from_secs(1),
         resp_address: None,
         plain_address: None,

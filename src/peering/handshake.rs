@@ -5,7 +5,7 @@ use sunstar_placement::ShardMap;
 use sunstar_wire::frame::{Frame, FrameKind, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{ClientHello, PeerHello, PeerHelloReply, PeerPurpose};
 
-use crate::output::Ending;
+use crate::output::PeerCloseReason;
 
 /// This node's identity and map, against which handshakes are checked.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,7 @@ pub(super) enum Refusal {
     NoCores,
 }
 
-impl From<Refusal> for Ending {
+impl From<Refusal> for PeerCloseReason {
     fn from(refusal: Refusal) -> Self {
         Self::Refused(refusal.to_string())
     }
@@ -122,11 +122,11 @@ impl LocalNode<'_> {
 /// # Errors
 /// If clients do not send it.
 #[inline]
-pub fn check_request(frame: &Frame<'_>) -> Result<(), Ending> {
+pub fn check_request(frame: &Frame<'_>) -> Result<(), PeerCloseReason> {
     use FrameKind::{Backup, CloseSession, MapRequest, OpenSession, Read, Write};
     match frame.kind {
         MapRequest | Write | Read | OpenSession | CloseSession | Backup => Ok(()),
-        _ => Err(Ending::UnexpectedFrame),
+        _ => Err(PeerCloseReason::UnexpectedFrame),
     }
 }
 
@@ -135,8 +135,8 @@ pub fn check_request(frame: &Frame<'_>) -> Result<(), Ending> {
 /// # Errors
 /// If links do not carry it.
 #[inline]
-pub fn check_batch(frame: &Frame<'_>) -> Result<(), Ending> {
-    if frame.kind == FrameKind::PeerBatch { Ok(()) } else { Err(Ending::UnexpectedFrame) }
+pub fn check_is_peer_batch_frame(frame: &Frame<'_>) -> Result<(), PeerCloseReason> {
+    if frame.kind == FrameKind::PeerBatch { Ok(()) } else { Err(PeerCloseReason::UnexpectedFrame) }
 }
 
 fn check_protocol(protocol: u32) -> Result<(), Refusal> {

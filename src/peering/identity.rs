@@ -9,9 +9,9 @@ use sunstar_base::{ClusterId, NodeId, SLOT_COUNT};
 
 /// A hash of a cluster's name and first nodes. Data directories depend on it, so it never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Founders(Fnv);
+pub struct FoundingConfigHash(Fnv);
 
-impl Founders {
+impl FoundingConfigHash {
     /// Hashes the cluster's `name` and its initial `nodes`, each with its peer address, in any order.
     pub fn new(name: &str, nodes: &[(NodeId, &str)]) -> Self {
         let mut nodes = nodes.to_vec();
@@ -43,7 +43,7 @@ impl Founders {
         })
     }
 
-    /// Whether the ID `cluster` matches this name and these initial nodes, but is random rather than derived from them.
+    /// Whether `cluster` is a randomly drawn ID for these founding settings, as opposed to their deterministic ID.
     pub(crate) fn has_random_id(self, cluster: ClusterId) -> bool {
         self.initial_group_count(cluster).is_some_and(|groups| self.derived_id(groups) != cluster)
     }
@@ -75,19 +75,19 @@ mod tests {
     /// Existing data directories store these IDs, so they must never change.
     #[test]
     fn identities_do_not_change_from_release_to_release() {
-        let founders = Founders::new("sunstar", &NODES);
-        assert_eq!(founders, Founders::new("sunstar", &[NODES[1], NODES[0]]));
+        let founders = FoundingConfigHash::new("sunstar", &NODES);
+        assert_eq!(founders, FoundingConfigHash::new("sunstar", &[NODES[1], NODES[0]]));
         assert_eq!(founders.derived_id(2), ClusterId(15_293_610_326_011_907_914));
         assert_eq!(founders.random_id(2, 0xc0ff_ee00), ClusterId(0xc0ff_ee00_e5f5_77c5));
     }
 
     #[test]
     fn an_identity_fits_only_its_own_founders_and_names_its_groups() {
-        let ours = Founders::new("sunstar", &NODES);
+        let ours = FoundingConfigHash::new("sunstar", &NODES);
         let others = [
-            Founders::new("other", &NODES),
-            Founders::new("sunstar", &NODES[..1]),
-            Founders::new("sunstar", &[(NodeId(1), "a:12"), NODES[1]]),
+            FoundingConfigHash::new("other", &NODES),
+            FoundingConfigHash::new("sunstar", &NODES[..1]),
+            FoundingConfigHash::new("sunstar", &[(NodeId(1), "a:12"), NODES[1]]),
         ];
         for groups in [1, 6, u32::from(SLOT_COUNT)] {
             let [derived, one, another] =

@@ -19,7 +19,7 @@ use sunstar_wire::handshake::Replaced;
 
 /// The accepted and the recently rejected incarnations of other nodes.
 #[derive(Clone, Debug, Default)]
-pub struct Incarnations {
+pub struct PeerIncarnationTable {
     /// The accepted incarnation of each node. Generations only increase.
     known: VecMap<NodeId, IncarnationRecord>,
     /// The recently rejected incarnations, each with the time of its last attempt. Not persisted.
@@ -52,12 +52,12 @@ pub struct IncarnationMismatch {
 }
 
 /// How long a rejected incarnation stays listed after its last connection attempt. It retries every second.
-pub const REFUSAL_TTL: Micros = Micros::from_secs(5);
+pub const REFUSED_INCARNATION_TTL: Micros = Micros::from_secs(5);
 
 /// The maximum number of rejected incarnations that are remembered.
 pub const REFUSED_INCARNATIONS_MAX: usize = 64;
 
-impl Incarnations {
+impl PeerIncarnationTable {
     /// Parses the stored file; `None` if it is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         let known = text.lines().map(parse_line).collect::<Option<_>>()?;
@@ -100,11 +100,12 @@ impl Incarnations {
 
     /// Returns the incarnations that were rejected recently.
     pub fn refused(&self, now: Time) -> impl Iterator<Item = (NodeId, Incarnation)> + '_ {
-        let is_recent = move |at: Time| now.since(at) <= REFUSAL_TTL;
+        let is_recent = move |at: Time| now.since(at) <= REFUSED_INCARNATION_TTL;
         self.recent_refusals.iter().filter(move |&(_, &at)| is_recent(at)).map(|(&key, _)| key)
     }
 
-    /// Returns the record to store for admitting `incarnation` at Unix time `second`; `None` if it is already admitted.
+    /// Returns the record that accepts `incarnation` as the new data directory ID of `node`; `None` if that replacement
+    /// is already recorded. `second` is the current Unix time.
     pub fn replacement_record(
         &self,
         second: u64,
@@ -119,9 +120,9 @@ impl Incarnations {
         Some(IncarnationRecord { incarnation, generation })
     }
 
-    /// Returns the record to store for a replacement that a peer reports, and whether it changes the accepted
-    /// incarnation or its status as the first. `None` if the report is not newer. Equal generations are ordered by
-    /// incarnation, so all nodes agree.
+    /// Checks a peer's report that a node's data directory was replaced. Returns `None` unless the report is newer than
+    /// what is known, breaking ties by directory ID so that all nodes agree. Otherwise returns the record to store, and
+    /// whether it changes the accepted directory or stops it from counting as the node's original one.
     pub fn check_replacement(&self, reported: &Replaced) -> Option<(IncarnationRecord, bool)> {
         let sort_key = |known: IncarnationRecord| (known.generation, known.incarnation);
         let known = self.known(reported.node);
@@ -153,7 +154,7 @@ impl Incarnations {
     fn record_refusal(&mut self, now: Time, node: NodeId, incarnation: Incarnation) {
         let fresh = self.recent_refusals.insert((node, incarnation), now).is_none();
         if fresh && self.recent_refusals.len() > REFUSED_INCARNATIONS_MAX {
-            self.recent_refusals.retain(|_, &mut at| now.since(at) <= REFUSAL_TTL);
+            self.recent_refusals.retain(|_, &mut at| now.since(at) <= REFUSED_INCARNATION_TTL);
         }
         while self.recent_refusals.len() > REFUSED_INCARNATIONS_MAX {
             self.recent_refusals.pop_first();
@@ -162,7 +163,7 @@ impl Incarnations {
 }
 
 /// Formats the accepted incarnations as they are stored on disk.
-impl fmt::Display for Incarnations {
+impl fmt::Display for PeerIncarnationTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.known.iter().try_for_each(|(node, IncarnationRecord { incarnation, generation })| {
             writeln!(f, "{node} {incarnation} {generation}")
@@ -185,20 +186,21 @@ mod tests {
 
     #[test]
     fn the_stored_format_round_trips() {
-        let mut incarnations = Incarnations::default();
+        let mut incarnations = PeerIncarnationTable::default();
         incarnations.accept(N2, IncarnationRecord { incarnation: Incarnation(0xA), generation: 0 });
         incarnations
             .accept(NodeId(3), IncarnationRecord { incarnation: Incarnation(0xB), generation: 7 });
-        let read = Incarnations::parse(&incarnations.to_string()).expect("what was written");
+        let read =
+            PeerIncarnationTable::parse(&incarnations.to_string()).expect("what was written");
         assert_eq!(read.known, incarnations.known);
         for bad in ["n2 zzz 0\n", "n2 00c0ffee00c0ffee\n", "n2 00c0ffee00c0ffee 0 0\n"] {
-            assert!(Incarnations::parse(bad).is_none(), "{bad}");
+            assert!(PeerIncarnationTable::parse(bad).is_none(), "{bad}");
         }
     }
 
     #[test]
     fn the_first_incarnation_is_accepted_until_it_is_replaced() {
-        let mut incarnations = Incarnations::default();
+        let mut incarnations = PeerIncarnationTable::default();
         let (a, b) = (Incarnation(0xA), Incarnation(0xB));
         let first = incarnations.admit(Time(0), N2, a).expect("nobody was met");
         incarnations.accept(N2, first.expect("to be noted"));

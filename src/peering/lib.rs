@@ -34,20 +34,23 @@ mod registry;
 
 pub use bootstrap::{
     Bootstrap, FoundingConfig, InitialState, NewCluster, SettingMismatch, StartMode,
-    StartingCluster,
+    StartupClusterInfo,
 };
 pub use clock_offset::{ClockOffset, clocks_apart};
-pub use deadlines::Deadlines;
-pub use detector::{Action, Detector, silence_max};
+pub use deadlines::HandshakeDeadlines;
+pub use detector::{Action, FailureDetector, silence_max};
 pub use dialer::Dialer;
-pub use handshake::{check_batch, check_request};
-pub use identity::Founders;
+pub use handshake::{check_is_peer_batch_frame, check_request};
+pub use identity::FoundingConfigHash;
 pub use incarnations::{
-    IncarnationMismatch, IncarnationRecord, Incarnations, REFUSAL_TTL, REFUSED_INCARNATIONS_MAX,
+    IncarnationMismatch, IncarnationRecord, PeerIncarnationTable, REFUSED_INCARNATION_TTL,
+    REFUSED_INCARNATIONS_MAX,
 };
-pub use lane_counts::InitialLaneCounts;
-pub use machine::{PeerNode, Peering, Settings};
-pub use output::{DialPurpose, Ending, InboundLink, Output, PeerEvent, ReachedNode, RivalCluster};
+pub use lane_counts::PossibleLaneCounts;
+pub use machine::{PeerNodeStatus, Peering, Settings};
+pub use output::{
+    DialPurpose, InboundLink, Output, PeerCloseReason, PeerEvent, ReachedNode, RivalCluster,
+};
 #[doc(hidden)]
 pub use planted::PLANTED_BUGS;
-pub use registry::{NoSpace, Storage};
+pub use registry::{IncarnationStorage, NoSpace};

@@ -21,17 +21,18 @@ use sunstar_base::{ClusterId, CoreId, Incarnation, Micros, NodeId, PeerCore, Tim
 use sunstar_placement::ShardMap;
 use sunstar_wire::frame::Frame;
 
+use self::SocketRole::{AwaitingHandshakeReply, InboundDetector, OutboundEstablished};
 use self::digests::{PONG_BODY_MAX, StatusDigests};
 use self::dormancy::OnDemandMonitoring;
 use self::links::Link;
 use crate::bootstrap::FoundingConfig;
 use crate::clock_offset::ClockOffset;
 use crate::clone_detector::CloneDetector;
-use crate::deadlines::Deadlines;
-use crate::detector::Detector;
-use crate::incarnations::Incarnations;
-use crate::output::{DialPurpose, Ending, InboundLink, Output};
-use crate::registry::{IncarnationStore, Storage};
+use crate::deadlines::HandshakeDeadlines;
+use crate::detector::FailureDetector;
+use crate::incarnations::PeerIncarnationTable;
+use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
+use crate::registry::{IncarnationStorage, IncarnationStore};
 
 /// The identity and settings of one core.
 #[derive(Clone, Debug)]
@@ -47,7 +48,7 @@ pub struct Settings {
     /// The number of this core. Core 0 accepts peer connections and runs the failure detector.
     pub core: CoreId,
     /// The node's number of cores.
-    pub smp: u16,
+    pub core_count: u16,
     /// The election timeout, from which the failure detector's timeout is derived.
     pub election_timeout: Micros,
     /// Where Redis clients reach the node, separated by commas.
@@ -60,19 +61,19 @@ pub struct Settings {
 
 /// The failure detector's view of another node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PeerNode {
+pub struct PeerNodeStatus {
     /// Whether the node was reached and has not been declared down since.
     pub up: bool,
     /// Whether the node is not monitored, and only presumed to be still up.
     pub is_unmonitored: bool,
     /// When the node last came up.
-    pub up_at: Time,
+    pub came_up_at: Time,
     /// When the node last went down, or was added to the map.
     pub down_since: Time,
     /// The node's incarnation; zero until the node is first reached.
     pub incarnation: Incarnation,
     /// The node's number of cores.
-    pub smp: u16,
+    pub core_count: u16,
     /// The addresses at which Redis clients reach the node.
     pub resp_address: Option<String>,
     /// The addresses of the node's Redis listeners that serve every key without redirects.
@@ -93,24 +94,24 @@ pub struct Peering<S> {
     settings: Settings,
     map: Rc<ShardMap>,
     /// The other nodes of the map.
-    nodes: BTreeMap<NodeId, PeerNode>,
+    nodes: BTreeMap<NodeId, PeerNodeStatus>,
     /// The role of every open connection with another node.
     socket_roles: VecMap<S, SocketRole>,
-    handshake_deadlines: Deadlines<S>,
+    handshake_deadlines: HandshakeDeadlines<S>,
     /// Outgoing links, made when first needed.
     links: VecMap<PeerCore, Link<S>>,
     /// On core 0: a failure detector for each monitored node.
-    detectors: VecMap<NodeId, Detector<S>>,
+    detectors: VecMap<NodeId, FailureDetector<S>>,
     on_demand_monitoring: OnDemandMonitoring,
     /// When unused links are closed next.
-    link_sweep_at: Time,
+    close_idle_links_at: Time,
     /// On core 0: the status summaries exchanged with other nodes.
     digests: StatusDigests,
     /// On core 0: the accepted incarnation of each node.
     incarnation_store: IncarnationStore,
-    /// On core 0: whether a conflicting cluster with the same founding settings was found. No node is admitted after that.
+    /// Whether core 0 has found a second cluster created from the same initial settings. It then admits no node.
     has_rival_cluster: bool,
-    /// On core 0: the nodes of other clusters that were already logged, and are no reason to stop.
+    /// On core 0: harmless peers that belong to another cluster, remembered so that each is warned about only once.
     foreign_nodes: Vec<(ClusterId, NodeId)>,
     /// On core 0: detects two processes that run as the same node.
     clone_detector: CloneDetector<S>,
@@ -121,11 +122,11 @@ pub struct Peering<S> {
 enum SocketRole {
     /// An accepted connection whose handshake has not arrived yet.
     Greeting,
-    LinkIn(PeerCore),
-    DetectorIn(NodeId),
+    InboundLink(PeerCore),
+    InboundDetector(NodeId),
     /// An outgoing connection whose handshake is not answered yet.
-    Calling(DialPurpose),
-    Answered(DialPurpose),
+    AwaitingHandshakeReply(DialPurpose),
+    OutboundEstablished(DialPurpose),
 }
 
 impl SocketRole {
@@ -135,14 +136,14 @@ impl SocketRole {
 
     const fn inbound_node(self) -> Option<NodeId> {
         match self {
-            Self::LinkIn(PeerCore { node, .. }) | Self::DetectorIn(node) => Some(node),
+            Self::InboundLink(PeerCore { node, .. }) | Self::InboundDetector(node) => Some(node),
             _ => None,
         }
     }
 
     const fn purpose(self) -> Option<DialPurpose> {
         match self {
-            Self::Calling(dial) | Self::Answered(dial) => Some(dial),
+            Self::AwaitingHandshakeReply(dial) | Self::OutboundEstablished(dial) => Some(dial),
             _ => None,
         }
     }
@@ -155,18 +156,18 @@ impl<S: Copy + Ord> Peering<S> {
         now: Time,
         settings: Settings,
         map: Rc<ShardMap>,
-        incarnations: Incarnations,
+        incarnations: PeerIncarnationTable,
     ) -> Self {
         let mut peering = Self {
             settings,
             map: map.clone(),
             nodes: BTreeMap::new(),
             socket_roles: VecMap::new(),
-            handshake_deadlines: Deadlines::default(),
+            handshake_deadlines: HandshakeDeadlines::default(),
             links: VecMap::new(),
             detectors: VecMap::new(),
             on_demand_monitoring: OnDemandMonitoring::default(),
-            link_sweep_at: now,
+            close_idle_links_at: now,
             digests: StatusDigests::default(),
             incarnation_store: IncarnationStore::new(incarnations),
             has_rival_cluster: false,
@@ -174,7 +175,7 @@ impl<S: Copy + Ord> Peering<S> {
             clone_detector: CloneDetector::new(),
             outputs: VecDeque::new(),
         };
-        peering.adopt_map(now, map);
+        peering.adopt_shard_map(now, map);
         peering
     }
 
@@ -187,13 +188,13 @@ impl<S: Copy + Ord> Peering<S> {
     pub fn tick(&mut self, now: Time) {
         while let Some(socket) = self.handshake_deadlines.pop_due(now) {
             let role = self.socket_roles.get(&socket);
-            if matches!(role, Some(SocketRole::Greeting | SocketRole::Calling(_))) {
-                self.close(now, socket, Ending::HandshakeTimeout);
+            if matches!(role, Some(SocketRole::Greeting | AwaitingHandshakeReply(_))) {
+                self.close(now, socket, PeerCloseReason::HandshakeTimeout);
             }
         }
         self.watch_nodes(now);
-        self.release_idle(now);
-        self.sweep_links(now);
+        self.stop_monitoring_idle_nodes(now);
+        self.close_idle_links(now);
     }
 
     /// Registers a connection that core 0 has accepted on the peer port.
@@ -202,32 +203,32 @@ impl<S: Copy + Ord> Peering<S> {
         self.handshake_deadlines.start_handshake(now, socket);
     }
 
-    /// Handles a frame on a socket that is not an inbound link. Returns the link if the frame's handshake opened one.
-    pub fn on_frame(
+    /// Handles a frame on any socket but an established link from another core. Returns the link if this opens one.
+    pub fn handle_frame(
         &mut self,
         (now, wall): (Time, WallTime),
         socket: S,
         frame: &Frame<'_>,
-        store: &mut dyn Storage,
+        store: &mut dyn IncarnationStorage,
     ) -> Option<InboundLink> {
         let taken = match *self.socket_roles.get(&socket)? {
-            _ if self.has_rival_cluster => Err(Ending::Superseded),
+            _ if self.has_rival_cluster => Err(PeerCloseReason::Superseded),
             SocketRole::Greeting => match self.handle_peer_hello(now, socket, frame, store) {
                 Ok(inbound) => return inbound,
                 Err(ending) => Err(ending),
             },
-            SocketRole::Calling(DialPurpose::Link(peer)) => {
+            AwaitingHandshakeReply(DialPurpose::Link(peer)) => {
                 self.finish_link_handshake(socket, peer, frame)
             }
-            SocketRole::Calling(DialPurpose::Detector(node)) => {
+            AwaitingHandshakeReply(DialPurpose::Detector(node)) => {
                 self.finish_detector_handshake(now, socket, node, frame, store)
             }
-            SocketRole::DetectorIn(node) => self.handle_ping(now, wall, socket, node, frame, store),
-            SocketRole::Answered(DialPurpose::Detector(node)) => {
+            InboundDetector(node) => self.handle_ping(now, wall, socket, node, frame, store),
+            OutboundEstablished(DialPurpose::Detector(node)) => {
                 self.handle_pong(now, wall, node, frame)
             }
-            SocketRole::Answered(DialPurpose::Link(_)) | SocketRole::LinkIn(_) => {
-                Err(Ending::UnexpectedFrame)
+            OutboundEstablished(DialPurpose::Link(_)) | SocketRole::InboundLink(_) => {
+                Err(PeerCloseReason::UnexpectedFrame)
             }
         };
         if let Err(ending) = taken {
@@ -239,16 +240,16 @@ impl<S: Copy + Ord> Peering<S> {
     /// Handles a closed connection. Unknown sockets are ignored.
     pub fn handle_close(&mut self, now: Time, socket: S) {
         match self.socket_roles.remove(&socket) {
-            Some(SocketRole::Calling(dial) | SocketRole::Answered(dial)) => {
+            Some(AwaitingHandshakeReply(dial) | OutboundEstablished(dial)) => {
                 self.outgoing_closed(now, dial);
             }
-            Some(SocketRole::DetectorIn(node)) => self.clone_detector.forget(node),
+            Some(InboundDetector(node)) => self.clone_detector.forget(node),
             _ => {}
         }
     }
 
     /// Adopts a new shard map. A node's changed address is used from the next connection attempt on.
-    pub fn adopt_map(&mut self, now: Time, map: Rc<ShardMap>) {
+    pub fn adopt_shard_map(&mut self, now: Time, map: Rc<ShardMap>) {
         let me = self.settings.node;
         // If this node was removed, drop all peers, because none of them would admit it.
         let is_member = map.node(me).is_some();
@@ -257,7 +258,7 @@ impl<S: Copy + Ord> Peering<S> {
             self.forget_node(now, node);
         }
         for node in map.nodes.iter().filter(|node| is_member && node.id != me) {
-            let unreached = || PeerNode { down_since: now, ..PeerNode::default() };
+            let unreached = || PeerNodeStatus { down_since: now, ..PeerNodeStatus::default() };
             let peer = self.nodes.entry(node.id).or_insert_with(unreached);
             if self.settings.core == CoreId(0) && !peer.is_unmonitored {
                 self.detectors.entry(node.id).or_default();
@@ -272,22 +273,22 @@ impl<S: Copy + Ord> Peering<S> {
     }
 
     /// The other nodes.
-    pub const fn nodes(&self) -> &BTreeMap<NodeId, PeerNode> {
+    pub const fn nodes(&self) -> &BTreeMap<NodeId, PeerNodeStatus> {
         &self.nodes
     }
 
     /// On core 0: returns the accepted and the refused incarnations (data directory IDs) of other nodes.
-    pub const fn incarnations(&self) -> &Incarnations {
+    pub const fn incarnations(&self) -> &PeerIncarnationTable {
         self.incarnation_store.incarnations()
     }
 
-    /// Returns the longest frame body that [`Self::on_frame`] accepts on `socket`.
-    pub fn body_max(&self, socket: S) -> usize {
+    /// Returns the longest frame body that [`Self::handle_frame`] accepts on `socket`.
+    pub fn frame_body_bytes_max(&self, socket: S) -> usize {
         match self.socket_roles.get(&socket) {
             // A handshake rejection may carry a whole shard map.
-            Some(SocketRole::Calling(_)) => PEER_FRAME_BODY_MAX,
-            Some(SocketRole::DetectorIn(_)) => PING_BODY_MAX,
-            Some(SocketRole::Answered(DialPurpose::Detector(_))) => PONG_BODY_MAX,
+            Some(AwaitingHandshakeReply(_)) => PEER_FRAME_BODY_MAX,
+            Some(InboundDetector(_)) => PING_BODY_MAX,
+            Some(OutboundEstablished(DialPurpose::Detector(_))) => PONG_BODY_MAX,
             _ => HANDSHAKE_BODY_MAX,
         }
     }
@@ -299,7 +300,7 @@ impl<S: Copy + Ord> Peering<S> {
 
     /// Whether `socket` is an outgoing connection whose handshake has completed.
     pub fn is_connected(&self, socket: S) -> bool {
-        matches!(self.socket_roles.get(&socket), Some(SocketRole::Answered(_)))
+        matches!(self.socket_roles.get(&socket), Some(OutboundEstablished(_)))
     }
 
     fn forget_node(&mut self, now: Time, node: NodeId) {
@@ -309,7 +310,7 @@ impl<S: Copy + Ord> Peering<S> {
         let other_end = |role: SocketRole| {
             role.inbound_node().or(role.purpose().map(|dial| dial.target().node))
         };
-        self.close_all(now, |role| other_end(role) == Some(node), || Ending::NodeRemoved);
+        self.close_all(now, |role| other_end(role) == Some(node), || PeerCloseReason::NodeRemoved);
         if self.nodes.remove(&node).is_some_and(|peer| peer.up) {
             self.outputs.push_back(Output::NodeDown(node));
         }
@@ -322,7 +323,7 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    fn close(&mut self, now: Time, socket: S, ending: Ending) {
+    fn close(&mut self, now: Time, socket: S, ending: PeerCloseReason) {
         if self.socket_roles.contains_key(&socket) {
             self.outputs.push_back(Output::Close(socket, ending));
             self.handle_close(now, socket);
@@ -333,7 +334,7 @@ impl<S: Copy + Ord> Peering<S> {
         &mut self,
         now: Time,
         wanted: impl Fn(SocketRole) -> bool,
-        ending: fn() -> Ending,
+        ending: fn() -> PeerCloseReason,
     ) {
         let sockets = self.socket_roles.iter().filter(|(_, role)| wanted(**role));
         for socket in sockets.map(|(&socket, _)| socket).collect::<Vec<_>>() {

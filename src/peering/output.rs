@@ -11,7 +11,7 @@ pub enum Output<S> {
     /// Send these frames, once the connection is established.
     Send(S, Vec<u8>),
     /// Close the socket after sending its queued data. The peering has already forgotten the socket.
-    Close(S, Ending),
+    Close(S, PeerCloseReason),
     /// Pass this to `Peering::handle_event` on every other core, in order with the reactor's messages.
     Broadcast(PeerEvent),
     /// For the reactor: a node was reached.
@@ -23,7 +23,7 @@ pub enum Output<S> {
     /// For the reactor: the epoch and bytes of a map from which this node was removed.
     MapReceived(u64, Vec<u8>),
     /// Stop serving at once: this node's cluster may have been founded by mistake, after a lost disk.
-    RivalCluster(RivalCluster),
+    RivalClusterFound(RivalCluster),
 }
 
 /// Another cluster with the same founding settings, which has or had this node as a member.
@@ -34,16 +34,16 @@ pub struct RivalCluster {
     pub cluster: ClusterId,
     /// The other cluster's node that connected or replied.
     pub peer: NodeId,
-    /// Whether this node cannot have acknowledged any write: each group has other initial members, and it has never
-    /// connected to any.
-    pub has_no_acks: bool,
+    /// Whether this node cannot have acknowledged any write, because every group needs other nodes for a majority, and
+    /// this node has never connected to any of them.
+    pub never_acknowledged_writes: bool,
 }
 
 impl RivalCluster {
-    /// Whether the node may empty its data directory and look for its cluster again. `has_formatted`: this process has
-    /// formatted the directory. An older directory could have lost its list of peers, and so is not known to be empty.
-    pub const fn allows_start_over(&self, has_formatted: bool) -> bool {
-        self.has_no_acks && has_formatted
+    /// Whether the node may wipe its data directory and rediscover its cluster. That requires that this very process
+    /// formatted it (`has_formatted`): an older one may hold data, and look unused only because it lost its peer list.
+    pub const fn may_wipe_data_dir(&self, has_formatted: bool) -> bool {
+        self.never_acknowledged_writes && has_formatted
     }
 }
 
@@ -86,7 +86,7 @@ pub struct ReachedNode {
     /// Whether this is the first incarnation (data directory ID) known for the node.
     pub is_first_incarnation: bool,
     /// The node's number of cores.
-    pub smp: u16,
+    pub core_count: u16,
 }
 
 /// An event about a peer, sent by core 0 to the other cores unless noted otherwise.
@@ -99,19 +99,19 @@ pub enum PeerEvent {
     /// The node was admitted with a new incarnation (data directory ID), which replaces its earlier one.
     IncarnationReplaced(NodeId),
     /// The failure detector has stopped monitoring this node.
-    Unmonitored(NodeId),
+    MonitoringStopped(NodeId),
     /// For core 0: the sending core no longer needs this node to be monitored.
-    MonitoringReleased(NodeId),
-    /// For core 0: the sending core needs this node to be monitored again.
+    MonitoringUnneeded(NodeId),
+    /// Asks core 0, which runs the failure detector, to resume monitoring the given node for the sending core.
     MonitoringNeeded(NodeId),
 }
 
 /// Why a connection is closed.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum Ending {
+pub enum PeerCloseReason {
     #[error("malformed message: {0}")]
-    Wire(#[from] WireError),
+    MalformedMessage(#[from] WireError),
     #[error("a frame of this kind was not expected here")]
     UnexpectedFrame,
     #[error("refused: {0}")]
@@ -129,5 +129,5 @@ pub enum Ending {
     #[error("another connection took its place")]
     Superseded,
     #[error("not used for a while")]
-    Idle,
+    IdleTimeout,
 }

@@ -3,6 +3,6 @@
 sunstar_base::planted_bugs! {
     /// An initial node that was removed mistakes a reply without a map for the cluster's first start.
     RetiredFounderBegins,
-    /// A cluster that is declared to exist stops when it meets any foreign node with the same founding settings.
+    /// A node configured for an existing cluster wrongly stops on meeting another cluster with the same initial settings.
     StrangerStopsCluster,
 }

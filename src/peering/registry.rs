@@ -5,10 +5,10 @@
 use sunstar_base::{Incarnation, NodeId, Time};
 use sunstar_wire::handshake::Replaced;
 
-use crate::incarnations::{IncarnationMismatch, IncarnationRecord, Incarnations};
+use crate::incarnations::{IncarnationMismatch, IncarnationRecord, PeerIncarnationTable};
 
 /// The file with the peers' accepted data directory IDs. It changes only rarely, so a write is allowed to block.
-pub trait Storage {
+pub trait IncarnationStorage {
     /// Replaces the file durably. Returns `false`, and leaves it unchanged, if the disk is full.
     fn store(&mut self, text: &str) -> bool;
 }
@@ -16,7 +16,7 @@ pub trait Storage {
 /// The accepted incarnations (data directory IDs) of other nodes, persisted on disk.
 #[derive(Debug)]
 pub(super) struct IncarnationStore {
-    incarnations: Incarnations,
+    incarnations: PeerIncarnationTable,
     /// Whether the last write failed on a full disk, so that the failure is logged only once.
     is_disk_full: bool,
 }
@@ -42,11 +42,11 @@ pub struct NoSpace {
 }
 
 impl IncarnationStore {
-    pub(super) const fn new(incarnations: Incarnations) -> Self {
+    pub(super) const fn new(incarnations: PeerIncarnationTable) -> Self {
         Self { incarnations, is_disk_full: false }
     }
 
-    pub(super) const fn incarnations(&self) -> &Incarnations {
+    pub(super) const fn incarnations(&self) -> &PeerIncarnationTable {
         &self.incarnations
     }
 
@@ -56,7 +56,7 @@ impl IncarnationStore {
         now: Time,
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn Storage,
+        store: &mut dyn IncarnationStorage,
     ) -> Result<(), NotAdmitted> {
         let Some(first) = self.incarnations.admit(now, node, incarnation)? else { return Ok(()) };
         Ok(self.accept(node, first, store)?)
@@ -68,14 +68,18 @@ impl IncarnationStore {
         second: u64,
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn Storage,
+        store: &mut dyn IncarnationStorage,
     ) -> Result<bool, NoSpace> {
         let record = self.incarnations.replacement_record(second, node, incarnation);
         record.map_or(Ok(false), |known| self.accept(node, known, store).map(|()| true))
     }
 
-    /// Stores a replacement reported by another node. Returns whether it is a change, since every ping repeats it.
-    pub(super) fn merge(&mut self, reported: &Replaced, store: &mut dyn Storage) -> bool {
+    /// Stores a peer's report that a node's disk was replaced. Returns whether it is new, as every ping repeats it.
+    pub(super) fn merge(
+        &mut self,
+        reported: &Replaced,
+        store: &mut dyn IncarnationStorage,
+    ) -> bool {
         let newer = self.incarnations.check_replacement(reported);
         let Some((known, changes)) = newer else { return false };
         self.accept(reported.node, known, store).is_ok() && changes
@@ -85,7 +89,7 @@ impl IncarnationStore {
         &mut self,
         node: NodeId,
         known: IncarnationRecord,
-        store: &mut dyn Storage,
+        store: &mut dyn IncarnationStorage,
     ) -> Result<(), NoSpace> {
         let mut changed = self.incarnations.clone();
         changed.accept(node, known);
@@ -105,7 +109,7 @@ pub(crate) mod tests {
     use sunstar_base::Micros;
 
     use super::*;
-    use crate::{REFUSAL_TTL, REFUSED_INCARNATIONS_MAX};
+    use crate::{REFUSED_INCARNATION_TTL, REFUSED_INCARNATIONS_MAX};
 
     const N2: NodeId = NodeId(2);
     const NOW: Time = Time(1_000_000);
@@ -113,21 +117,22 @@ pub(crate) mod tests {
     /// A disk with one file.
     #[derive(Default)]
     pub(crate) struct Disk {
-        pub(crate) text: String,
+        pub(crate) file_contents: String,
         pub(crate) is_full: bool,
     }
 
-    impl Storage for Disk {
+    impl IncarnationStorage for Disk {
         fn store(&mut self, text: &str) -> bool {
             if !self.is_full {
-                text.clone_into(&mut self.text);
+                text.clone_into(&mut self.file_contents);
             }
             !self.is_full
         }
     }
 
     fn open_registry(disk: &Disk) -> IncarnationStore {
-        IncarnationStore::new(Incarnations::parse(&disk.text).expect("what was stored"))
+        let table = PeerIncarnationTable::parse(&disk.file_contents).expect("what was stored");
+        IncarnationStore::new(table)
     }
 
     /// Returns a new registry that has met only n2, as `incarnation`.
@@ -162,9 +167,8 @@ pub(crate) mod tests {
         assert_eq!(reopened.replace(1, N2, Incarnation(0xC), disk), Ok(false), "it counts already");
         let mut reopened = open_registry(disk);
         assert_eq!(reopened.admit(NOW, N2, Incarnation(0xC), disk), Ok(()));
-        reopened
-            .admit(NOW, N2, Incarnation(0xA), disk)
-            .expect_err("the old disk is refused for ever");
+        let old_disk = reopened.admit(NOW, N2, Incarnation(0xA), disk);
+        old_disk.expect_err("the old disk is refused for ever");
         assert!(!reopened.incarnations.is_first(N2));
         assert_eq!(reopened.incarnations.replacements(), [report(0xC, 1)]);
     }
@@ -183,7 +187,7 @@ pub(crate) mod tests {
         assert_eq!(replacements, [report(0xE, 3)], "despite an early clock");
         assert!(!registry.merge(&report(0xE, 4), disk), "the same one, let in elsewhere too");
         assert_eq!(registry.incarnations.replacements(), [report(0xE, 4)]);
-        // The first data directory ID seen for a peer may already belong to a replacement disk.
+        // A peer's disk may have been replaced before first contact. A report of that must clear `is_first`.
         let disk = &mut Disk::default();
         let mut registry = registry_with_n2(0xE, disk);
         assert!(registry.incarnations.is_first(N2));
@@ -193,7 +197,7 @@ pub(crate) mod tests {
 
     /// One node admits incarnation 0xE for n2, and fails before announcing it. The others later admit 0xC instead.
     #[test]
-    fn an_unannounced_replacement_yields_to_a_later_one() {
+    fn an_unannounced_incarnation_is_overridden_by_one_admitted_later() {
         let disk = &mut Disk::default();
         let (mut lost, mut other) = (registry_with_n2(0xA, disk), registry_with_n2(0xA, disk));
         assert_eq!(lost.replace(1_700_000_000, N2, Incarnation(0xE), disk), Ok(true));
@@ -214,7 +218,7 @@ pub(crate) mod tests {
         for number in 1..200 {
             registry.admit(NOW, N2, Incarnation(0x100 + number), disk).expect_err("another disk");
         }
-        let later = NOW + REFUSAL_TTL + Micros(1);
+        let later = NOW + REFUSED_INCARNATION_TTL + Micros(1);
         registry.admit(later, N2, Incarnation(0xC), disk).expect_err("another disk");
         assert_eq!(refused(&registry, later), [(N2, Incarnation(0xC))]);
         assert!(refused(&registry, NOW).len() <= REFUSED_INCARNATIONS_MAX);

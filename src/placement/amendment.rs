@@ -1,20 +1,20 @@
-//! Adjustments that the shard master's leader logs with a command, to override its default placement.
+//! Overrides of the default placement, which the shard master's leader logs along with a shard map command.
 //!
-//! Every replica must compute the same map, so a command balances by counts alone. The leader also knows sizes and
-//! which nodes are up. It logs its better choice as plain data, so its algorithm can change in any release.
+//! All replicas must compute the same map, so the default only evens out counts. The leader also knows data sizes and
+//! which nodes are up. It logs the result of its better choice, so its algorithm can change in any release.
 
 use sunstar_base::{GroupId, Incarnation, NodeId};
 
 use super::ranges::owner_ranges;
 use super::{Layout, ShardMap, SlotRange};
 
-/// Corrections to the shard map that a command produces, logged with that command. Requires cluster version 6.
+/// Overrides of the default placement that a command would produce, logged with it. Requires cluster version 6.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapAmendment {
     /// The groups whose members or leader change, ascending. A group with the next free ID is added.
-    pub groups: Vec<AmendedGroup>,
+    pub changed_groups: Vec<AmendedGroup>,
     /// The slot ranges that move, each with its new owning group.
-    pub slots: Vec<SlotRange>,
+    pub moved_slots: Vec<SlotRange>,
     /// How slots are distributed over groups once these corrections to the shard map are applied.
     pub layout: Layout,
     /// The nodes' data directory IDs, recorded for the members of new groups; see [`Command::Join`](super::Command::Join).
@@ -33,7 +33,7 @@ pub struct AmendedGroup {
 }
 
 impl MapAmendment {
-    /// Returns the amendment that turns the unamended map `plain` into `wanted`, or `None` if they are equal.
+    /// Returns the overrides that turn a command's default result `plain` into the map `wanted`; `None` if equal.
     pub(super) fn from_diff(plain: &ShardMap, wanted: &ShardMap) -> Option<Self> {
         let changed = wanted.all_groups().filter(|info| {
             let is_same = plain.group(info.id).is_some_and(|it| {
@@ -41,17 +41,18 @@ impl MapAmendment {
             });
             info.id.lane() == 0 && !is_same
         });
-        let groups = changed.map(|info| AmendedGroup {
+        let changed_groups = changed.map(|info| AmendedGroup {
             group: info.id,
             members: info.members.clone(),
             leader: info.preferred_leader,
         });
-        let mut slots = owner_ranges(wanted.owners());
-        slots.retain(|&(first, last, owner)| {
+        let mut moved_slots = owner_ranges(wanted.owners());
+        moved_slots.retain(|&(first, last, owner)| {
             plain.owners()[usize::from(first)..=usize::from(last)].iter().any(|it| *it != owner)
         });
-        let (groups, layout): (Vec<_>, _) = (groups.collect(), wanted.layout);
-        let differs = !groups.is_empty() || !slots.is_empty() || layout != plain.layout;
-        differs.then_some(Self { groups, slots, layout, incarnations: Vec::new() })
+        let (changed_groups, layout): (Vec<_>, _) = (changed_groups.collect(), wanted.layout);
+        let differs =
+            !changed_groups.is_empty() || !moved_slots.is_empty() || layout != plain.layout;
+        differs.then_some(Self { changed_groups, moved_slots, layout, incarnations: Vec::new() })
     }
 }

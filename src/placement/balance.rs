@@ -48,7 +48,7 @@ pub(super) fn assign_evenly<T: Copy + Ord>(owners: &mut [T], holders: &[T]) {
     assert!(given_up.next().is_none(), "the targets add up to the number of items");
 }
 
-/// Returns each holder's item count after an even split, given the current owner of each item in `owners`.
+/// Returns how many items each of `holders` should have in an even split. `owners` has each item's current holder.
 fn even_share_counts<T: Copy + Ord>(owners: &[T], holders: &[T]) -> BTreeMap<T, usize> {
     let mut counts: BTreeMap<T, usize> = holders.iter().map(|&holder| (holder, 0)).collect();
     for owner in owners {
@@ -91,7 +91,7 @@ pub(super) fn spread_replicas(
         counts.fill_members(group, policy);
     }
     while let Some((at, from, to)) = counts.next_move(groups, policy, may_move) {
-        counts.replace(&mut groups[at], from, to);
+        counts.replace_member(&mut groups[at], from, to);
     }
 }
 
@@ -115,14 +115,14 @@ impl ReplicaCounts {
         while group.members.len() < policy.replicas.into()
             && let Some((_, node)) = self.best_replacement(group, NodeId(0), policy)
         {
-            self.replace(group, NodeId(0), node);
+            self.replace_member(group, NodeId(0), node);
         }
-        while !policy.skips_balancing(group.id)
+        while !policy.is_balancing_exempt(group.id)
             && let Some((zone_peers @ 1.., from)) = self.member_to_remove(group, policy)
             && let Some((_, to)) =
                 self.best_replacement(group, from, policy).filter(|it| it.0 < zone_peers)
         {
-            self.replace(group, from, to);
+            self.replace_member(group, from, to);
         }
     }
 
@@ -150,7 +150,7 @@ impl ReplicaCounts {
     }
 
     /// Replaces member `from` with `to`. Pass `NodeId(0)` for either to only add or only remove.
-    fn replace(&mut self, group: &mut GroupInfo, from: NodeId, to: NodeId) {
+    fn replace_member(&mut self, group: &mut GroupInfo, from: NodeId, to: NodeId) {
         group.members.push(to);
         group.members.retain(|&member| member != from && member != NodeId(0));
         group.members.sort_unstable();
@@ -172,7 +172,7 @@ impl ReplicaCounts {
         fullest.sort_unstable_by_key(|&(count, node)| (Reverse(count), node));
         fullest.into_iter().find_map(|(most, from)| {
             let is_movable =
-                |it: &GroupInfo| it.members.contains(&from) && !policy.skips_balancing(it.id);
+                |it: &GroupInfo| it.members.contains(&from) && !policy.is_balancing_exempt(it.id);
             let mut targets = emptiest.iter().take_while(|(count, _)| count + 1 < most).peekable();
             targets.peek()?;
             let movable: Vec<_> = (0..groups.len()).filter(|&at| is_movable(&groups[at])).collect();
@@ -185,14 +185,14 @@ impl ReplicaCounts {
 }
 
 /// Removes the members beyond the policy's replica count from each unpinned group.
-pub(super) fn trim_replicas(groups: &mut [GroupInfo], policy: &Policy) {
+pub(super) fn remove_excess_replicas(groups: &mut [GroupInfo], policy: &Policy) {
     let members: Vec<_> = groups.iter().flat_map(|group| group.members.iter().copied()).collect();
     let mut counts = ReplicaCounts::new(groups, &members);
     for group in groups.iter_mut().filter(|group| !policy.pinned.contains(&group.id)) {
         while group.members.len() > policy.replicas.into()
             && let Some((_, node)) = counts.member_to_remove(group, policy)
         {
-            counts.replace(group, node, NodeId(0));
+            counts.replace_member(group, node, NodeId(0));
         }
     }
 }
@@ -226,7 +226,7 @@ fn leader_candidates(group: &GroupInfo, policy: &Policy) -> Vec<NodeId> {
 pub(super) fn spread_leaders(groups: &mut [GroupInfo], policy: &Policy) {
     let mut leaders = LeaderAssignment::new(groups, policy);
     for group in 0..groups.len() {
-        leaders.add_group(group);
+        leaders.assign_group_leader(group);
     }
     for (group, &leader) in groups.iter_mut().zip(&leaders.chosen_leaders) {
         group.preferred_leader = leaders.nodes[leader];
@@ -285,9 +285,8 @@ pub(super) fn place_lanes(
         let first = first.expect("who is to lead is a member");
         let member = |places: usize| group.members[(first + places) % group.members.len()];
         let siblings = || chosen.iter().filter(|(id, _)| id.base() == group.id);
-        let mut free = (1..group.members.len())
-            .map(member)
-            .filter(|node| siblings().all(|(_, leader)| leader != node));
+        let members = (1..group.members.len()).map(member);
+        let mut free = members.filter(|node| siblings().all(|(_, leader)| leader != node));
         let number = lane.id.lane() as usize;
         let served_before = number - 1 - siblings().filter(|(id, _)| **id < lane.id).count();
         lane.preferred_leader = free.nth(served_before).unwrap_or_else(|| member(number));
@@ -306,7 +305,7 @@ struct LeaderAssignment {
     nodes: Vec<NodeId>,
     groups: Vec<GroupId>,
     /// Each group's leader candidates.
-    candidates: Vec<Vec<usize>>,
+    candidate_nodes_by_group: Vec<Vec<usize>>,
     /// Each group's previous preferred leader, if it is still a member.
     previous_leaders: Vec<Option<usize>>,
     /// The leader chosen for each group processed so far, as an index into `nodes`.
@@ -329,7 +328,7 @@ impl LeaderAssignment {
         };
         Self {
             groups: groups.iter().map(|group| group.id).collect(),
-            candidates: members.collect(),
+            candidate_nodes_by_group: members.collect(),
             previous_leaders: groups.iter().map(before).collect(),
             chosen_leaders: Vec::with_capacity(groups.len()),
             leader_counts: vec![0; nodes.len()],
@@ -337,10 +336,11 @@ impl LeaderAssignment {
         }
     }
 
-    /// Assigns a leader to one more group, possibly by shifting other leaderships. Prefers the node that leads the
-    /// fewest groups, then the fewest leader changes, then the fewest core collisions.
-    fn add_group(&mut self, group: usize) {
-        let (paths, neighbours) = (self.shortest_paths(group), self.core_collisions(group));
+    /// Picks a leader for `group`, which may change other groups' leaders. Prefers the node that leads the fewest
+    /// groups, then the fewest leader changes, then the fewest other leaders on the same CPU core.
+    fn assign_group_leader(&mut self, group: usize) {
+        let (paths, neighbours) =
+            (self.cheapest_augmenting_paths(group), self.same_core_leader_counts(group));
         let reached = |node: &usize| paths[*node].is_some();
         let nodes = (0..self.nodes.len()).filter(reached);
         let changes = |node: usize| paths[node].map(|path| path.leader_changes);
@@ -358,9 +358,9 @@ impl LeaderAssignment {
         }
     }
 
-    /// Counts, for each node, the groups that it leads and that would run on the same core as `group`, summed over the
-    /// possible core counts. Returns zeros if `group` already had a leader.
-    fn core_collisions(&self, group: usize) -> Vec<usize> {
+    /// Scores, for each node, how likely `group` is to share a core with the groups that the node leads: one point per
+    /// group and possible core count for which they would. Returns zeros if `group` already had a leader.
+    fn same_core_leader_counts(&self, group: usize) -> Vec<usize> {
         let mut neighbours = vec![0; self.nodes.len()];
         if self.previous_leaders[group].is_none() {
             for (other, &leader) in self.chosen_leaders.iter().enumerate() {
@@ -374,11 +374,11 @@ impl LeaderAssignment {
     }
 
     /// Finds each node's cheapest augmenting path for leading one more group (Bellman-Ford).
-    fn shortest_paths(&self, group: usize) -> Vec<Option<PathEdge>> {
+    fn cheapest_augmenting_paths(&self, group: usize) -> Vec<Option<AugmentingPathEdge>> {
         let mut paths = vec![None; self.nodes.len()];
-        for &node in &self.candidates[group] {
-            paths[node] =
-                Some(PathEdge { group, leader_changes: self.leader_change_cost(group, node) });
+        for &node in &self.candidate_nodes_by_group[group] {
+            let leader_changes = self.leader_change_cost(group, node);
+            paths[node] = Some(AugmentingPathEdge { group, leader_changes });
         }
         let mut is_new = true;
         while is_new {
@@ -387,10 +387,10 @@ impl LeaderAssignment {
                 let Some(to_leader) = paths[leader] else { continue };
                 let base_changes =
                     to_leader.leader_changes - self.leader_change_cost(group, leader);
-                for &node in &self.candidates[group] {
+                for &node in &self.candidate_nodes_by_group[group] {
                     let leader_changes = base_changes + self.leader_change_cost(group, node);
                     if paths[node].is_none_or(|path| leader_changes < path.leader_changes) {
-                        paths[node] = Some(PathEdge { group, leader_changes });
+                        paths[node] = Some(AugmentingPathEdge { group, leader_changes });
                         is_new = true;
                     }
                 }
@@ -405,10 +405,10 @@ impl LeaderAssignment {
     }
 }
 
-/// The last edge of an augmenting path in the leader assignment: it makes a node the leader of one more group.
+/// The last step in a chain of leader reassignments (an augmenting path) that gives a node one more group to lead.
 #[derive(Clone, Copy, Debug)]
-struct PathEdge {
-    /// The group whose leadership the node gains: the group being assigned, or one whose leader takes another group.
+struct AugmentingPathEdge {
+    /// The group that the node would lead: the one that needs a leader, or one whose leader moves to another group.
     group: usize,
     /// The net number of additional groups whose leader changes if this augmenting path is applied.
     leader_changes: i64,

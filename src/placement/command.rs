@@ -6,8 +6,8 @@ use sunstar_base::limits::{ADDRESS_MAX, FIRST_NODES_MAX, NODES_MAX};
 use sunstar_base::{GroupId, Incarnation, NodeId, Slot};
 
 use super::{
-    Action, CatalogueChange, GROUPS_MAX, Layout, LostSlots, MapAmendment, NodeInfo, PolicyChange,
-    Step,
+    Action, CatalogueChange, GROUPS_MAX, Layout, LostSlots, MapAmendment, NodeInfo, PlacementStep,
+    PolicyChange,
 };
 
 /// A change to the shard master's state.
@@ -24,7 +24,7 @@ pub enum Command {
     },
     /// Marks groups as leaving, and gives their slots to the remaining groups.
     Leave {
-        /// The groups that leave.
+        /// The groups to remove from the cluster.
         groups: Vec<GroupId>,
     },
     /// Moves slots to one group. The next join or leave rebalances them.
@@ -50,12 +50,13 @@ pub enum Command {
         group: GroupId,
         /// The group's new members.
         members: Vec<NodeId>,
-        /// The group's `members_epoch` before the operator's change. Any newer assignment in the shard map takes priority.
+        /// The group's `members_epoch` before the operator changed its members. If the shard map has assigned it
+        /// members since, those win.
         epoch: u64,
     },
     /// Makes the leader that an operator has chosen a group's preferred leader.
     SetLeader {
-        /// The group whose leader is set, or from cluster version 6 on one lane of a multi-leader group.
+        /// The group whose leader is set. Since cluster version 6, this may also name one log of a multi-leader group.
         group: GroupId,
         /// The new preferred leader.
         leader: NodeId,
@@ -67,7 +68,7 @@ pub enum Command {
     /// Changes the placement policy.
     SetPolicy(PolicyChange),
     /// Applies an automatic repair or balancing step.
-    Take(Step),
+    Take(PlacementStep),
     /// Changes the list of backups or their schedule.
     Catalogue(CatalogueChange),
     /// Applies a command, then corrections to the resulting map. For `Arrange`, only the corrections move slots.
@@ -84,20 +85,20 @@ impl Command {
         }
     }
 
-    /// Returns the command inside `Amended`, without its corrections to the shard map, or else `self`.
+    /// Unwraps an `Amended` command, dropping its shard map adjustments. Returns any other command as it is.
     #[must_use]
-    pub fn base(&self) -> &Self {
+    pub fn without_amendment(&self) -> &Self {
         if let Self::Amended(plain, _) = self { plain } else { self }
     }
 
-    /// Records the nodes' data directory IDs, for the founding members of any group that `Take` or `Amended` adds.
-    pub fn set_incarnations(&mut self, known: &[(NodeId, Incarnation)]) {
+    /// Stores the nodes' data directory IDs in a command that may create a group, to identify its initial members.
+    pub fn set_node_incarnations(&mut self, known: &[(NodeId, Incarnation)]) {
         match self {
-            Self::Take(Step { action: Action::AddGroup { incarnations, .. }, .. }) => {
+            Self::Take(PlacementStep { action: Action::AddGroup { incarnations, .. }, .. }) => {
                 known.clone_into(incarnations);
             }
             Self::Amended(plain, amendment) => {
-                plain.set_incarnations(known);
+                plain.set_node_incarnations(known);
                 known.clone_into(&mut amendment.incarnations);
             }
             _ => {}
@@ -107,10 +108,11 @@ impl Command {
     /// Whether releases before cluster version 5 would reject or misread the command.
     pub fn needs_version_5(&self) -> bool {
         use Command::{AddNodeIn, Arrange, Catalogue, SetPolicy, Take};
-        matches!(self.base(), Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
+        let command = self.without_amendment();
+        matches!(command, Arrange(_) | AddNodeIn(..) | SetPolicy(_) | Take(_) | Catalogue(_))
     }
 
-    /// Whether the command sets the leader of a multi-leader group's extra lane, which requires cluster version 6.
+    /// Whether the command sets the leader of a group's second or later Raft log (lane). Needs cluster version 6.
     pub const fn chooses_lane_leader(&self) -> bool {
         matches!(self, Self::SetLeader { group, .. } if group.lane() > 0)
     }
@@ -235,16 +237,16 @@ impl Refusal {
 
 /// A compact summary of the command that started an epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum ChangeReason {
     /// Groups were added by [`Command::Join`].
     Join {
         /// The number of added groups.
-        groups: u32,
+        added_group_count: u32,
     },
     /// Groups were marked as leaving by [`Command::Leave`].
     Leave {
-        /// The groups that were newly marked as leaving.
-        groups: Vec<GroupId>,
+        /// The Raft groups that were newly marked to give up their slots and leave the cluster.
+        leaving_groups: Vec<GroupId>,
     },
     /// Slots were moved by [`Command::Move`].
     Move {
@@ -272,7 +274,7 @@ pub enum Reason {
         /// The new preferred leader.
         leader: NodeId,
     },
-    /// The map was rebuilt after a lost quorum, by [`Master::reconcile`](super::Master::reconcile).
+    /// The map was rebuilt after a lost quorum, by [`Master::finish_recovery`](super::Master::finish_recovery).
     Recover(LostSlots),
     /// The distribution of slots over groups was changed by [`Command::Arrange`].
     SetLayout(Layout),
@@ -282,11 +284,11 @@ pub enum Reason {
     Step(String),
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for ChangeReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Join { groups } => write!(f, "join {groups}"),
-            Self::Leave { groups } => {
+            Self::Join { added_group_count: groups } => write!(f, "join {groups}"),
+            Self::Leave { leaving_groups: groups } => {
                 write!(f, "leave")?;
                 groups.iter().try_for_each(|group| write!(f, " {group}"))
             }

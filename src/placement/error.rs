@@ -55,7 +55,7 @@ pub enum PlacementError {
     /// A group records a data directory ID (incarnation) for a node that was not one of its initial members.
     #[error("group {group} began with a disk of node {node}, which is not among its founders")]
     NotAFounder {
-        /// The group that records a data directory ID for a node outside its initial members.
+        /// The invalid group: it lists a data directory ID for a node that is not one of its initial members.
         group: GroupId,
         /// The node that was not an initial member.
         node: NodeId,
@@ -68,10 +68,10 @@ pub enum PlacementError {
         /// The preferred leader.
         node: NodeId,
     },
-    /// A lane of a multi-leader group has no listed group, skips a lane number, or differs from its group's members.
+    /// An extra Raft log (lane) belongs to no listed group, skips a lane number, or has other members than its group.
     #[error("{0} is not where the group is that it is a lane of")]
     InvalidLane(GroupId),
-    /// An unlisted node is marked as draining.
+    /// A node is marked as draining, but is not in the shard map's list of nodes.
     #[error("node {0} is draining, but it is not listed")]
     UnknownDraining(NodeId),
     /// An unlisted group is marked as leaving.

@@ -25,7 +25,8 @@ use super::ShardMap;
 /// The utilization at which a core is the bottleneck. It never reaches 100 while clients wait for the disk.
 const CPU_SATURATED_PERCENT: u32 = 80;
 
-/// Slots are spread over more groups only if predicted throughput reaches this percentage. Less is within model error.
+/// Slots are spread over more groups only if predicted throughput is at least this percentage of the current one. A
+/// smaller gain is within the prediction's error.
 const SPEEDUP_PERCENT_MIN: u32 = 130;
 
 /// The relative CPU costs of single-slot, pipelined and multi-slot commands with slots spread over all groups.
@@ -36,12 +37,12 @@ const PIPELINED_CPU_COST: CommandCpuCost =
 const MULTI_SLOT_CPU_COST: CommandCpuCost =
     CommandCpuCost { base_percent: 800, percent_per_group: 120 };
 
-/// The workload counts as a bulk load if this share of commands adds a key or `BULK_LOAD_BYTES` of data. A bulk load is
-/// temporary, and does not predict the later workload.
-const BULK_LOAD_PERCENT: u32 = 90;
-const BULK_LOAD_BYTES: u64 = 1 << 10;
+/// The workload is a bulk load if this percentage of commands each add a key or `BULK_LOAD_BYTES_PER_COMMAND` of data. Such a load
+/// is temporary, so it says nothing about the later workload.
+const BULK_LOAD_THRESHOLD_PERCENT: u32 = 90;
+const BULK_LOAD_BYTES_PER_COMMAND: u64 = 1 << 10;
 
-/// A command's CPU time with slots spread over all groups, relative to its time with slots in few groups.
+/// How much CPU a command costs once slots are spread over all groups, as a percentage of its cost with few groups.
 struct CommandCpuCost {
     base_percent: u64,
     percent_per_group: u64,
@@ -93,14 +94,14 @@ pub struct LoadForecast {
     pub node: NodeId,
     /// The utilization of the busiest core.
     pub busy_percent: u32,
-    /// The throughput possible if all of the node's cores shared the load, in percent of that at which the busiest core
-    /// saturates.
+    /// The predicted throughput if all of the node's cores shared the load. 100 is today's maximum, at which the
+    /// busiest core is fully used.
     pub cores_percent: u32,
-    /// The throughput that the machine's CPUs allow, in percent of that at which the busiest core saturates.
+    /// The throughput that the machine's CPUs allow. 100 is today's maximum, at which the busiest core is fully used.
     pub cpus_percent: u32,
     /// An upper bound on the share of commands that use the hottest slot.
     pub hot_slot_percent: u32,
-    /// The share of commands that use several slots, or are pipelined between slots.
+    /// The percentage of commands that use several slots, or are in a pipeline that does.
     pub crossing_percent: u32,
     /// The percentage of commands that add data. A high value indicates a temporary bulk load.
     pub loading_percent: u32,
@@ -125,7 +126,8 @@ impl LoadForecast {
         let available = used + u64::from(load.spare_cpu);
         let cpus_percent = percent_of(available * u64::from(busy_percent), used * 100);
 
-        // The probability that two sampled commands use the same slot is the sum of the slots' squared traffic shares.
+        // Estimate the hottest slot's share of traffic. Two samples hit the same slot with a probability equal to the
+        // sum of all slots' squared shares, so its square root is an upper bound.
         let squares = (u64::from(core.repeats) * 10_000).checked_div(core.samples.into());
         let hot_slot_percent = squares.map_or(100, |squares| capped_percent(squares.isqrt(), 100));
 
@@ -133,9 +135,8 @@ impl LoadForecast {
         let pipelined: u64 = loads.values().map(|it| u64::from(it.pipelined)).sum();
         let multi_slot = load.sum_over_cores(|it| it.multi_slot);
         let crossing_percent = capped_percent(multi_slot + pipelined, commands);
-        let added = load
-            .sum_over_cores(|it| it.new_keys)
-            .max(load.sum_over_cores(|it| it.new_bytes) / BULK_LOAD_BYTES);
+        let large_writes = load.sum_over_cores(|it| it.new_bytes) / BULK_LOAD_BYTES_PER_COMMAND;
+        let added = load.sum_over_cores(|it| it.new_keys).max(large_writes);
 
         let capacity =
             cores_percent.min(cpus_percent).min(percent_of(100, hot_slot_percent.into()));
@@ -165,7 +166,7 @@ impl LoadForecast {
     pub const fn reason_not_to_spread(&self) -> Option<&'static str> {
         if self.busy_percent < CPU_SATURATED_PERCENT {
             Some("no core is full")
-        } else if self.loading_percent >= BULK_LOAD_PERCENT {
+        } else if self.loading_percent >= BULK_LOAD_THRESHOLD_PERCENT {
             Some("data is being loaded")
         } else if self.throughput_percent < SPEEDUP_PERCENT_MIN {
             Some("spreading would gain too little")
@@ -207,7 +208,7 @@ impl NodeLoad {
 
     fn core_of_group(&self, group: GroupId) -> Option<usize> {
         let smp = u16::try_from(self.cores.len()).ok().filter(|&smp| smp > 0)?;
-        Some(ShardMap::home_core(group, smp).0.into())
+        Some(ShardMap::core_of_group(group, smp).0.into())
     }
 }
 
@@ -245,17 +246,17 @@ pub(crate) mod tests {
     use crate::layout_owners::tests::consolidated_master;
 
     /// Returns the load of a node on its own machine, where random single-key commands saturate the core that runs group 1.
-    pub(crate) fn saturated_load(node: u32, smp: u32) -> NodeLoad {
+    pub(crate) fn load_with_saturated_core(node: u32, smp: u32) -> NodeLoad {
         let mut cores = vec![CoreLoad { cpu: 50_000, ..CoreLoad::default() }; smp as usize];
         cores[1 % smp as usize] =
             CoreLoad { cpu: 950_000, commands: 10_000, samples: 500, ..CoreLoad::default() };
         NodeLoad { cores, machine: node, spare_cpu: smp * 900_000, pipelined: 0 }
     }
 
-    /// Whether three CPU-bound nodes should spread their slots over more groups, once `change` edits their loads.
+    /// Applies `change` to the load reports of three CPU-bound nodes. Returns whether the forecast favours more groups.
     fn should_spread(smp: u32, change: fn(&mut NodeLoad)) -> bool {
         let mut loads: BTreeMap<_, _> =
-            (1..=3_u32).map(|id| (NodeId(id.into()), saturated_load(id, smp))).collect();
+            (1..=3_u32).map(|id| (NodeId(id.into()), load_with_saturated_core(id, smp))).collect();
         loads.values_mut().for_each(change);
         LoadForecast::from_loads(consolidated_master(3, smp).latest(), &loads)
             .is_some_and(|it| it.reason_not_to_spread().is_none())
@@ -278,7 +279,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nothing_is_gained_where_the_core_is_not_the_limit() {
+    fn slots_are_not_spread_unless_a_busy_core_is_the_bottleneck() {
         assert!(!should_spread(8, |it| it.cores[1].cpu = 600_000), "not full");
         assert!(!should_spread(1, |_| {}), "every replica executes everything");
         assert!(!should_spread(8, |it| it.cores = vec![it.cores[1]; 8]), "all cores are full");

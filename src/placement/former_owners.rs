@@ -98,15 +98,15 @@ mod tests {
     /// A model of one migrating slot and of the epoch that each group has reached.
     struct MigrationModel {
         master: Master,
-        epochs: Vec<u64>,
-        owner: GroupId,
+        epoch_by_group: Vec<u64>,
+        owner_group: GroupId,
         /// The epoch in which `owner` received the slot.
         owned_since_epoch: u64,
     }
 
     impl MigrationModel {
         fn epoch(&self, group: GroupId) -> u64 {
-            self.epochs[group.0 as usize - 1]
+            self.epoch_by_group[group.0 as usize - 1]
         }
 
         /// Returns the groups that own the test slot in the shard maps of `epoch - 1` and `epoch`.
@@ -122,16 +122,17 @@ mod tests {
             let epoch = self.epoch(group);
             let (was, is) = self.slot_owners(epoch);
             if was != is && [was, is].contains(&group) && epoch > self.owned_since_epoch {
-                if self.owner == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2] {
-                    (self.owner, self.owned_since_epoch) = (is, epoch);
+                if self.owner_group == was && [was, is].map(|group| self.epoch(group)) == [epoch; 2]
+                {
+                    (self.owner_group, self.owned_since_epoch) = (is, epoch);
                 }
             } else if epoch < self.master.latest().epoch {
-                self.epochs[group.0 as usize - 1] += 1;
+                self.epoch_by_group[group.0 as usize - 1] += 1;
             }
         }
 
         /// Returns the group to which `group` redirects requests when it lacks the slot.
-        fn redirect_from(&self, group: GroupId) -> GroupId {
+        fn redirect_target_of(&self, group: GroupId) -> GroupId {
             let epoch = self.epoch(group);
             match self.slot_owners(epoch) {
                 (was, is) if was != is && is == group && epoch > self.owned_since_epoch => was,
@@ -146,20 +147,22 @@ mod tests {
         for seed in 0..200 {
             let mut random = fastrand::Rng::with_seed(seed);
             let master = new_master();
-            let owner = master.latest().group_of(SLOT);
-            let epochs = vec![1; TEST_GROUP_COUNT as usize];
-            let mut world = MigrationModel { master, epochs, owner, owned_since_epoch: 1 };
+            let owner_group = master.latest().group_of(SLOT);
+            let epoch_by_group = vec![1; TEST_GROUP_COUNT as usize];
+            let mut world =
+                MigrationModel { master, epoch_by_group, owner_group, owned_since_epoch: 1 };
             for _ in 0..100 {
                 if random.u32(0..4) == 0 && world.master.latest().epoch < 12 {
                     let slot = if random.u32(0..4) == 0 { OTHER_SLOT } else { SLOT };
                     move_slot(&mut world.master, slot, random.u32(1..=TEST_GROUP_COUNT));
                 }
                 world.advance_one_group(&mut random);
-                newest_is_wrong += u32::from(world.master.latest().group_of(SLOT) != world.owner);
+                newest_is_wrong +=
+                    u32::from(world.master.latest().group_of(SLOT) != world.owner_group);
                 for first in (1..=TEST_GROUP_COUNT).map(GroupId) {
                     let (mut current, mut hops) = (first, 0);
-                    while current != world.owner {
-                        current = world.redirect_from(current);
+                    while current != world.owner_group {
+                        current = world.redirect_target_of(current);
                         hops += 1;
                         assert!(hops <= 13, "seed {seed}: from {first} in a circle");
                     }
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_handovers_are_rejected() {
+    fn a_map_with_an_invalid_slot_move_history_is_rejected() {
         let mut master = new_master();
         move_slot(&mut master, SLOT, 2);
         move_slot(&mut master, SLOT, 3);

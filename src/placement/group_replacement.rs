@@ -35,12 +35,12 @@ impl Master {
         let plain = plain.chain([Command::Leave { groups: quorumless.to_vec() }]);
         let plain = plain.chain(quorumless.iter().map(|&group| Command::Forget(group)));
         let mut master = self.clone();
-        plain.filter_map(|command| master.apply_without_moves(command, &targets)).collect()
+        plain.filter_map(|command| master.apply_without_moving_data(command, &targets)).collect()
     }
 
-    /// Applies the command `plain`, amended to move no slot or replica and to place new groups on the nodes `targets`.
-    /// Returns the amended command, unless it is rejected.
-    fn apply_without_moves(&mut self, plain: Command, targets: &[NodeId]) -> Option<Command> {
+    /// Applies the command `plain` without its usual rebalancing: no slot or replica moves, and new groups go on the
+    /// nodes `targets`. Returns the command as modified, or `None` if it is rejected.
+    fn apply_without_moving_data(&mut self, plain: Command, targets: &[NodeId]) -> Option<Command> {
         let (before, mut draft) = (self.latest(), self.working_copy());
         draft.apply(&plain).ok()?;
         let mut wanted = draft.map.clone();
@@ -57,7 +57,7 @@ impl Master {
     }
 }
 
-/// Places the new group at index `at` across zones, on the nodes in `targets` that hold the fewest earlier groups.
+/// Picks members for `map.groups[at]` from `targets`: in different zones, then the nodes with the fewest groups so far.
 fn place_new_group(
     map: &mut ShardMap,
     at: usize,

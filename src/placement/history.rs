@@ -14,8 +14,8 @@ use std::mem::take;
 use sunstar_base::limits::EPOCHS_MAX;
 use sunstar_base::{GroupId, NodeId, Slot, WallTime};
 
-use super::shard_map::{check_members, checked_groups, checked_nodes, node_ids};
-use super::{GroupInfo, Layout, META, NodeInfo, PlacementError, Reason, ShardMap, SlotRange};
+use super::shard_map::{check_members, checked_nodes, node_ids, validate_and_split_groups};
+use super::{ChangeReason, GroupInfo, Layout, META, NodeInfo, PlacementError, ShardMap, SlotRange};
 
 /// The maximum total number of slot ranges, groups and nodes in the retained changes.
 pub const HISTORY_ITEMS_MAX: usize = 1 << 15;
@@ -28,15 +28,15 @@ pub struct Change {
     /// The timestamp of the shard master's log entry that made this change.
     pub at: WallTime,
     /// The command that caused the change.
-    pub reason: Reason,
+    pub reason: ChangeReason,
     /// The requester of the change, if known; at most `AUTHOR_MAX` bytes.
     pub author: Option<String>,
     /// The moved slots with their previous owners, ascending.
     pub moved_ranges: Vec<SlotRange>,
     /// The nodes that were added, removed or given new addresses.
-    pub node_diff: ListDiff<NodeInfo, NodeId>,
+    pub node_diff: SortedListDiff<NodeInfo, NodeId>,
     /// The data groups, and lanes of multi-leader groups, that were added, removed or modified.
-    pub group_diff: ListDiff<GroupInfo, GroupId>,
+    pub group_diff: SortedListDiff<GroupInfo, GroupId>,
     /// The previous shard map entry of the shard master's own group, if it changed.
     pub old_meta_group: Option<GroupInfo>,
     /// The nodes that started or stopped draining.
@@ -49,7 +49,7 @@ pub struct Change {
 
 /// The undo record for a list that is sorted by ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListDiff<T, K> {
+pub struct SortedListDiff<T, K> {
     /// The IDs of the added items, ascending.
     pub new: Vec<K>,
     /// The previous values of removed or modified items, ascending.
@@ -60,7 +60,7 @@ impl Change {
     pub(super) fn from_diff(
         before: &ShardMap,
         after: &ShardMap,
-        reason: Reason,
+        reason: ChangeReason,
         at: WallTime,
     ) -> Self {
         let [old_groups, new_groups] = [before, after].map(ShardMap::groups_and_lanes);
@@ -71,11 +71,11 @@ impl Change {
             author: None,
             layout: before.layout,
             moved_ranges: moved_slot_ranges(before, after),
-            node_diff: ListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
-            group_diff: ListDiff::from_lists(&old_groups, &new_groups, |group| group.id),
+            node_diff: SortedListDiff::from_lists(&before.nodes, &after.nodes, |node| node.id),
+            group_diff: SortedListDiff::from_lists(&old_groups, &new_groups, |group| group.id),
             old_meta_group: (before.meta != after.meta).then(|| before.meta.clone()),
-            drain_diff: before.draining.symmetric_difference(&after.draining).copied().collect(),
-            toggled_leaving: before.leaving.symmetric_difference(&after.leaving).copied().collect(),
+            drain_diff: (&before.draining ^ &after.draining).into_iter().collect(),
+            toggled_leaving: (&before.leaving ^ &after.leaving).into_iter().collect(),
         }
     }
 
@@ -87,9 +87,11 @@ impl Change {
     /// Returns the number of slot ranges, nodes and groups in this record, which count towards `HISTORY_ITEMS_MAX`.
     fn item_count(&self) -> usize {
         let in_reason = match &self.reason {
-            Reason::Leave { groups } => groups.len(),
-            Reason::Recover(losses) => {
-                losses.maybe_stale.len() + losses.emptied_slots.len() + losses.partly_applied.len()
+            ChangeReason::Leave { leaving_groups } => leaving_groups.len(),
+            ChangeReason::Recover(losses) => {
+                losses.maybe_stale_slots.len()
+                    + losses.emptied_slots.len()
+                    + losses.partly_applied_slots.len()
             }
             _ => 0,
         };
@@ -106,8 +108,8 @@ impl Change {
         map.handovers.undo(map.epoch);
         map.epoch -= 1;
         map.layout = self.layout;
-        toggle_membership(&mut map.draining, &self.drain_diff);
-        toggle_membership(&mut map.leaving, &self.toggled_leaving);
+        toggle_keys_in_set(&mut map.draining, &self.drain_diff);
+        toggle_keys_in_set(&mut map.leaving, &self.toggled_leaving);
         if let Some(meta) = &self.old_meta_group {
             map.meta = meta.clone();
         }
@@ -124,7 +126,7 @@ impl Change {
         if !self.node_diff.is_empty() || !self.group_diff.is_empty() {
             let mut listed = map.groups_and_lanes();
             self.group_diff.restore(&mut listed, |group| group.id)?;
-            (map.groups, map.lanes) = checked_groups(listed, &map.nodes).ok()?;
+            (map.groups, map.lanes) = validate_and_split_groups(listed, &map.nodes).ok()?;
         }
         if !self.node_diff.is_empty() || self.old_meta_group.is_some() {
             check_members(&mut map.meta, &node_ids(&map.nodes)).ok()?;
@@ -162,7 +164,7 @@ fn moved_slot_ranges(before: &ShardMap, after: &ShardMap) -> Vec<SlotRange> {
     ranges
 }
 
-fn toggle_membership<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {
+fn toggle_keys_in_set<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {
     for &key in changed {
         if !set.remove(&key) {
             set.insert(key);
@@ -170,7 +172,7 @@ fn toggle_membership<K: Copy + Ord>(set: &mut BTreeSet<K>, changed: &[K]) {
     }
 }
 
-impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
+impl<T: Clone + PartialEq, K: Copy + Ord> SortedListDiff<T, K> {
     fn from_lists(before: &[T], after: &[T], id: impl Fn(&T) -> K) -> Self {
         let find = |list: &[T], key: K| list.binary_search_by_key(&key, &id).ok();
         let is_new = |key: &K| find(before, *key).is_none();
@@ -205,7 +207,7 @@ impl<T: Clone + PartialEq, K: Copy + Ord> ListDiff<T, K> {
     }
 }
 
-impl<T, K> Default for ListDiff<T, K> {
+impl<T, K> Default for SortedListDiff<T, K> {
     fn default() -> Self {
         Self { new: Vec::new(), old_items: Vec::new() }
     }

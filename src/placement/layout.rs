@@ -19,19 +19,19 @@ pub enum Layout {
     /// Slots are placed by the initial map, or by an operator's move, join or leave.
     #[default]
     Manual,
-    /// Slots were gathered in few groups when the cluster first started.
+    /// All slots were placed in only a few of the groups when the cluster first started.
     New,
-    /// An operator gathered the slots in few groups. The cluster may spread them again.
+    /// An operator moved all slots into a few groups. The cluster may later spread them over all groups automatically.
     Gathered,
-    /// An operator gathered the slots in few groups permanently.
+    /// An operator has put all slots in a few groups, and they are never spread out automatically.
     Pinned,
     /// Slots kept in few groups were spread just enough to fill the nodes evenly. Only release 0.1.3 does this.
     Widened,
-    /// Slots kept in few groups were moved automatically to balance memory or load.
+    /// The slots were concentrated in a few groups, and the cluster has since moved some to balance memory or load.
     Balanced,
     /// An operator spread the slots over all groups.
     Spread,
-    /// The slots were spread over all groups because a core was saturated.
+    /// The hash slots, once kept in a few Raft groups, were spread over all groups because a CPU core was saturated.
     Outgrown {
         /// The busiest core's utilization: [`LoadForecast::busy_percent`](super::LoadForecast::busy_percent).
         busy_percent: u32,
@@ -42,7 +42,7 @@ pub enum Layout {
 }
 
 impl Layout {
-    /// Whether the cluster may spread the slots by itself.
+    /// Whether the cluster may spread its hash slots over more Raft groups without an operator's command.
     pub const fn is_automatic(self) -> bool {
         matches!(self, Self::New | Self::Gathered | Self::Widened | Self::Balanced)
     }

@@ -9,23 +9,23 @@ use sunstar_base::{GroupId, NodeId, SLOT_COUNT};
 
 use super::{DEFAULT_REPLICAS, GroupInfo, Layout, ShardMap};
 
-/// The tolerated imbalance of slots between nodes, in percent of the shares they would have if all groups owned slots.
+/// How unevenly a few groups may spread slots over the nodes, where 100 is as evenly as using all groups would.
 const IMBALANCE_PERCENT_MAX: usize = 110;
 
 impl Layout {
     /// Returns the groups, ascending, that would own slots under this layout, or `None` if `map` cannot switch to it.
     ///
-    /// An automatic change must move a slot, and yields to an operator's command that was logged first.
-    pub fn resulting_owners(self, map: &ShardMap) -> Option<Vec<GroupId>> {
+    /// An automatic switch is refused if it moves no slot, or if an operator has chosen a layout in the meantime.
+    pub fn resulting_slot_owners(self, map: &ShardMap) -> Option<Vec<GroupId>> {
         let all = || map.active_groups().map(|group| group.id).collect();
         let owners = match self {
-            Self::Gathered | Self::Pinned => return Some(fewest_owner_groups(map, &[])),
+            Self::Gathered | Self::Pinned => return Some(fewest_groups_for_even_load(map, &[])),
             Self::Spread => return Some(all()),
-            Self::New if map.has_initial_owners() => fewest_owner_groups(map, &[]),
-            // `Layout::Widened` evens out slot counts, which would undo an earlier balancing by memory use.
+            Self::New if map.slots_have_initial_owners() => fewest_groups_for_even_load(map, &[]),
+            // Keep slots that were balanced by memory use: `Layout::Widened` would redistribute them by count.
             Self::Widened if map.layout == Self::Balanced => return None,
             Self::Widened if map.layout.is_automatic() => {
-                fewest_owner_groups(map, &map.owning_groups())
+                fewest_groups_for_even_load(map, &map.owning_groups())
             }
             Self::Outgrown { .. } if map.layout.is_automatic() => all(),
             _ => return None,
@@ -34,20 +34,20 @@ impl Layout {
     }
 }
 
-/// Chooses the groups that will own slots, ascending: `kept`, plus the fewest others that load the nodes evenly.
+/// Chooses the groups that will own slots, sorted: `kept`, plus as few others as spread the data evenly over nodes.
 ///
-/// Greedily picks the group whose members hold the least so far. No replica moves.
-fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
-    let (all, counts) = (GroupSelection::from_groups(map.active_groups()), map.slot_counts());
+/// Repeatedly adds the group whose nodes have the fewest chosen replicas so far. No replica is moved.
+fn fewest_groups_for_even_load(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
+    let (all, counts) = (GroupsWithNodeCounts::from_groups(map.active_groups()), map.slot_counts());
     let (chosen, mut others): (Vec<_>, Vec<_>) =
         map.active_groups().partition(|it| kept.contains(&it.id));
-    let mut coverage = GroupSelection::from_groups(chosen);
+    let mut coverage = GroupsWithNodeCounts::from_groups(chosen);
     while !coverage.is_as_even_as(&all) {
         let cost = |group: &GroupInfo| {
             let missing_replicas = DEFAULT_REPLICAS.saturating_sub(group.members.len());
             let held: usize =
                 group.members.iter().filter_map(|node| coverage.replica_counts.get(node)).sum();
-            // Prefer a group that already owns most or some of the slots, because fewer slots then have to move.
+            // Prefer a group that owns over half of the slots, then one that owns any, so that fewer slots have to move.
             let halves = counts.get(&group.id).map(|count| count.div_ceil(SLOT_COUNT / 2));
             let led = coverage.leader_counts.get(&group.preferred_leader).copied();
             (missing_replicas, held, Reverse(halves), led, group.id)
@@ -61,13 +61,13 @@ fn fewest_owner_groups(map: &ShardMap, kept: &[GroupId]) -> Vec<GroupId> {
 
 /// A set of groups, with each node's number of replicas and leaders among them.
 #[derive(Default)]
-struct GroupSelection {
+struct GroupsWithNodeCounts {
     groups: Vec<GroupId>,
     replica_counts: BTreeMap<NodeId, usize>,
     leader_counts: BTreeMap<NodeId, usize>,
 }
 
-impl GroupSelection {
+impl GroupsWithNodeCounts {
     fn from_groups<'a>(groups: impl IntoIterator<Item = &'a GroupInfo>) -> Self {
         let mut coverage = Self::default();
         for group in groups {
@@ -85,7 +85,7 @@ impl GroupSelection {
     }
 
     /// The shares of the slots on the emptiest and the fullest node that has any, in millionths.
-    fn slot_share_range(&self) -> Option<[usize; 2]> {
+    fn min_max_node_slot_share(&self) -> Option<[usize; 2]> {
         let counts = [self.replica_counts.values().min()?, self.replica_counts.values().max()?];
         Some(counts.map(|count| count * 1_000_000 / self.groups.len()))
     }
@@ -93,7 +93,7 @@ impl GroupSelection {
     fn is_as_even_as(&self, other: &Self) -> bool {
         let is_near = |less, more| more * 100 <= less * IMBALANCE_PERCENT_MAX;
         self.replica_counts.len() == other.replica_counts.len()
-            && self.slot_share_range().zip(other.slot_share_range()).is_some_and(
+            && self.min_max_node_slot_share().zip(other.min_max_node_slot_share()).is_some_and(
                 |([least, most], [floor, ceiling])| is_near(least, floor) && is_near(ceiling, most),
             )
     }
@@ -106,7 +106,8 @@ pub(crate) mod tests {
     use super::*;
     use crate::{Command, Master, NodeInfo, Refusal};
 
-    const SATURATED_LAYOUT: Layout = Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
+    const CPU_SATURATED_LAYOUT: Layout =
+        Layout::Outgrown { busy_percent: 99, throughput_percent: 400 };
 
     pub(crate) fn node_info(id: u64) -> NodeInfo {
         let (client_address, peer_address) = (format!("n{id}:1"), format!("n{id}:2"));
@@ -127,7 +128,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_new_cluster_uses_as_few_groups_as_fill_its_nodes() {
+    fn a_new_cluster_puts_its_slots_in_the_fewest_groups_that_load_nodes_evenly() {
         for (nodes, owners) in [(1, 1), (2, 1), (3, 1), (4, 4), (5, 5), (6, 2), (9, 3)] {
             let mut master = consolidated_master(nodes, 4);
             assert_eq!(master.latest().owning_groups().len(), owners, "{nodes} nodes");
@@ -142,9 +143,10 @@ pub(crate) mod tests {
             master.apply(&Command::AddNode(node_info(id)), WallTime(0)).unwrap();
             assert_eq!(apply_layout(&mut master, Layout::Widened), owners);
         }
-        assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(12));
+        assert_eq!(apply_layout(&mut master, CPU_SATURATED_LAYOUT), Ok(12));
         let layouts = [1, 2, 4, 5, 6].map(|epoch| master.map_at(epoch).unwrap().layout);
-        let wanted = [Layout::Manual, Layout::New, Layout::New, Layout::Widened, SATURATED_LAYOUT];
+        let wanted =
+            [Layout::Manual, Layout::New, Layout::New, Layout::Widened, CPU_SATURATED_LAYOUT];
         assert_eq!(layouts, wanted);
     }
 
@@ -154,12 +156,12 @@ pub(crate) mod tests {
         for command in [moved, Command::Arrange(Layout::Pinned), Command::Arrange(Layout::Spread)] {
             let mut master = consolidated_master(3, 2);
             master.apply(&command, WallTime(0)).unwrap();
-            for step in [Layout::New, Layout::Widened, SATURATED_LAYOUT] {
+            for step in [Layout::New, Layout::Widened, CPU_SATURATED_LAYOUT] {
                 assert_eq!(apply_layout(&mut master, step), Err(Refusal::NoChange), "{command:?}");
             }
             assert_eq!(apply_layout(&mut master, Layout::Gathered), Ok(1));
             assert_eq!(apply_layout(&mut master, Layout::Gathered), Err(Refusal::NoChange));
-            assert_eq!(apply_layout(&mut master, SATURATED_LAYOUT), Ok(6));
+            assert_eq!(apply_layout(&mut master, CPU_SATURATED_LAYOUT), Ok(6));
         }
     }
 

@@ -43,30 +43,30 @@ mod transition;
 pub use amendment::{AmendedGroup, MapAmendment};
 pub use bounds::{DEFAULT_REPLICAS, FIRST_EPOCH, GROUPS_MAX, META};
 pub use catalogue::{
-    BACKUPS_MAX, BackupAccess, BackupCandidates, BackupEntry, BackupFailure, BackupFilter,
-    BackupName, BackupRunner, BackupStage, BackupStatus, Catalogue, CatalogueChange,
+    BACKUPS_MAX, BackupCandidates, BackupCatalogue, BackupEntry, BackupFailure, BackupFilter,
+    BackupIo, BackupName, BackupRunner, BackupStage, BackupStatus, CatalogueChange,
     RESTORING_ERROR, Schedule, StoredBackup, format_duration, has_query_or_fragment,
 };
-pub use command::{Command, Reason, Refusal};
+pub use command::{ChangeReason, Command, Refusal};
 pub use error::PlacementError;
 pub use forecast::{CoreLoad, LoadForecast, NodeLoad};
 pub use handovers::{HANDOVER_EPOCHS_KEPT, HANDOVER_RANGES_KEPT, Handover};
-pub use history::{Change, HISTORY_ITEMS_MAX, ListDiff};
+pub use history::{Change, HISTORY_ITEMS_MAX, SortedListDiff};
 pub use layout::Layout;
 pub use layout_planner::LayoutPlanner;
 pub use master::{Master, MasterParts};
 pub use planning::{
-    AdmissionVerdict, BackupTaskState, GroupUsage, MasterView, MemberMismatch, NodeState,
-    OperatorRequest, PlanStatus, RangeUsage, SafetyViolation, Supervisor, mebibytes,
+    BackupTaskState, GroupUsage, MasterView, MemberMismatch, NodeState, OperatorRequest,
+    OperatorRequestVerdict, PlanStatus, RangeUsage, SafetyViolation, Supervisor, mebibytes,
 };
 pub use policy::{
     Policy, PolicyChange, PolicyOverrides, REPLICA_COUNTS, ZoneLossImpact, check_zone,
 };
 pub use ranges::SlotRange;
 pub use reconciliation::{
-    HeldSlotRange, LostSlots, SlotInventory, SlotReconciliation, State, slots_text,
+    HeldSlotRange, LostSlots, SlotCopyState, SlotInventory, SlotReconciliation, slots_text,
 };
 pub use shard_map::{GroupInfo, MapParts, NodeInfo, ShardMap};
-pub use step::{Action, Step};
+pub use step::{Action, PlacementStep};
 pub use tasks::NodeTasks;
 pub use transition::SlotTransition;

@@ -19,8 +19,8 @@ use sunstar_base::{ClusterVersion, GroupId, UserTable, WallTime};
 use super::draft::MapDraft;
 use super::history::MapHistory;
 use super::{
-    Catalogue, CatalogueChange, Change, Command, GroupInfo, LostSlots, MapParts, PlacementError,
-    Policy, Reason, Refusal, ShardMap,
+    BackupCatalogue, CatalogueChange, Change, ChangeReason, Command, GroupInfo, LostSlots,
+    MapParts, PlacementError, Policy, Refusal, ShardMap,
 };
 
 /// The shard master's replicated state machine.
@@ -28,16 +28,16 @@ use super::{
 pub struct Master {
     map: ShardMap,
     /// The changes that led to `map`.
-    history: MapHistory,
+    map_history: MapHistory,
     /// The lowest group ID that has never been used.
     next_group: GroupId,
     /// The user table. It is not part of the map, because clients fetch the map.
     users: UserTable,
-    /// The groups declared lost; set from the recovery of group 0 until [`Master::reconcile`]. No epoch starts
-    /// meanwhile, because other nodes may know the same epoch number with different contents.
+    /// The groups declared lost, from a forced recovery of the shard master until [`Master::finish_recovery`]. The map must
+    /// not change meanwhile: other nodes may already know a different map under the next epoch number.
     recovery: Option<Vec<GroupId>>,
     policy: Policy,
-    catalogue: Catalogue,
+    catalogue: BackupCatalogue,
 }
 
 /// The unvalidated fields of a `Master`, as received from another node.
@@ -45,18 +45,18 @@ pub struct Master {
 pub struct MasterParts {
     /// The latest shard map; see [`Master::latest`].
     pub map: MapParts,
-    /// The retained changes of the shard map, oldest first; see [`Master::history`].
-    pub history: Vec<Change>,
+    /// The retained changes of the shard map, oldest first; see [`Master::map_history`].
+    pub map_history: Vec<Change>,
     /// The lowest group ID that has never been used; see [`Master::next_group`].
     pub next_group: GroupId,
     /// The cluster's user table; see [`Master::users`].
     pub users: UserTable,
-    /// The groups declared lost by an unfinished quorum recovery; see [`Master::pending_recovery`].
+    /// The groups declared lost by an unfinished quorum recovery; see [`Master::unreconciled_lost_groups`].
     pub recovery: Option<Vec<GroupId>>,
     /// The placement policy; see [`Master::policy`].
     pub policy: Policy,
     /// The list of backups and their schedule; see [`Master::catalogue`].
-    pub catalogue: Catalogue,
+    pub catalogue: BackupCatalogue,
 }
 
 impl Master {
@@ -65,12 +65,12 @@ impl Master {
         let next_group = map.groups.last().map_or(GroupId(1), |group| GroupId(group.id.0 + 1));
         Self {
             map,
-            history: MapHistory::default(),
+            map_history: MapHistory::default(),
             next_group,
             users: UserTable::default(),
             recovery: None,
             policy: Policy::default(),
-            catalogue: Catalogue::default(),
+            catalogue: BackupCatalogue::default(),
         }
     }
 
@@ -79,16 +79,15 @@ impl Master {
     /// # Errors
     /// If the map is invalid, the history does not lead to it, or the next group ID is already used.
     pub fn from_parts(parts: MasterParts) -> Result<Self, PlacementError> {
-        let MasterParts { map, history, next_group: next, users, recovery, policy, catalogue } =
-            parts;
-        let map = ShardMap::from_parts(map)?;
+        let MasterParts { next_group, users, recovery, policy, catalogue, .. } = parts;
+        let map = ShardMap::from_parts(parts.map)?;
         if let Some(&GroupInfo { id: group, .. }) = map.groups.last()
-            && group >= next
+            && group >= next_group
         {
-            return Err(PlacementError::UnallocatedGroupId { next, group });
+            return Err(PlacementError::UnallocatedGroupId { next: next_group, group });
         }
-        let past = MapHistory::try_new(&map, history)?;
-        Ok(Self { map, history: past, next_group: next, users, recovery, policy, catalogue })
+        let map_history = MapHistory::try_new(&map, parts.map_history)?;
+        Ok(Self { map, map_history, next_group, users, recovery, policy, catalogue })
     }
 
     /// Returns the latest shard map.
@@ -98,19 +97,20 @@ impl Master {
 
     /// Returns the map of `epoch`, or `None` if it does not exist or is no longer retained.
     pub fn map_at(&self, epoch: u64) -> Option<ShardMap> {
-        self.history.map_at(&self.map, epoch)
+        self.map_history.map_at(&self.map, epoch)
     }
 
     /// Iterates over the retained changes, oldest first. The map before the first change is also available.
-    pub fn history(&self) -> impl DoubleEndedIterator<Item = &Change> + ExactSizeIterator {
-        self.history.changes()
+    pub fn map_history(&self) -> impl DoubleEndedIterator<Item = &Change> + ExactSizeIterator {
+        self.map_history.changes()
     }
 
     /// Returns the time in Unix milliseconds and the reason of the latest automatic steps, newest first.
-    pub(crate) fn recent_auto_steps(&self) -> Vec<(u64, String)> {
+    pub(crate) fn recent_automatic_steps(&self) -> Vec<(u64, String)> {
         /// The most automatic map changes listed. Small, because every response to a node's status report includes them.
         const STEPS_MAX: usize = 20;
-        let steps = self.history().rev().filter(|it| matches!(it.reason, Reason::Step(_)));
+        let steps =
+            self.map_history().rev().filter(|it| matches!(it.reason, ChangeReason::Step(_)));
         steps.take(STEPS_MAX).map(|it| (it.at.0 / 1_000, it.reason.to_string())).collect()
     }
 
@@ -125,7 +125,7 @@ impl Master {
     }
 
     /// Returns the list of backups and their schedule.
-    pub const fn catalogue(&self) -> &Catalogue {
+    pub const fn catalogue(&self) -> &BackupCatalogue {
         &self.catalogue
     }
 
@@ -149,21 +149,21 @@ impl Master {
 
     /// Returns the groups declared lost, if the shard master has had a forced quorum recovery and slot ownership has
     /// not been reconciled yet.
-    pub fn pending_recovery(&self) -> Option<&[GroupId]> {
+    pub fn unreconciled_lost_groups(&self) -> Option<&[GroupId]> {
         self.recovery.as_deref()
     }
 
-    /// Records that the shard master may have lost log entries. Commands are rejected until [`reconcile`](Self::reconcile).
+    /// Records that the shard master may have lost log entries. Commands are rejected until [`Self::finish_recovery`].
     pub fn begin_recovery(&mut self, abandoned: Vec<GroupId>) {
         self.recovery = Some(abandoned);
     }
 
-    /// Ends a recovery: advances from `newest`, the newest map that any node has, to `epoch`, without the `abandoned`
-    /// groups. The history is cleared if it would have a gap.
+    /// Ends the recovery from a lost majority: creates the shard map of `epoch` from `newest`, the newest that any node
+    /// has, minus the `abandoned` groups. The history of map changes is cleared if it would have a gap.
     ///
     /// # Errors
     /// If `newest` is older than the latest map or not older than `epoch`, or no group would be left.
-    pub fn reconcile(
+    pub fn finish_recovery(
         &mut self,
         newest: ShardMap,
         epoch: u64,
@@ -182,10 +182,10 @@ impl Master {
         let mut draft = MapDraft::new(before.clone(), next_group, self.policy.clone());
         draft.remove_lost_groups(abandoned)?;
         if before.epoch != self.map.epoch {
-            self.history = MapHistory::default();
+            self.map_history = MapHistory::default();
         }
         (self.map, self.recovery) = (before, None);
-        Ok(self.begin_epoch(draft, Reason::Recover(losses), at, None))
+        Ok(self.install_next_map(draft, ChangeReason::Recover(losses), at, None))
     }
 
     /// Applies a command at log time `at`. Returns the new epoch, or the current one if the map is unchanged.
@@ -214,11 +214,12 @@ impl Master {
         }
         let mut draft = self.working_copy();
         let reason = draft.apply(command)?;
-        if matches!(reason, Reason::Policy(_) | Reason::Step(_)) && draft.map == self.map {
+        let may_keep_map = matches!(reason, ChangeReason::Policy(_) | ChangeReason::Step(_));
+        if may_keep_map && draft.map == self.map {
             let has_changed = std::mem::replace(&mut self.policy, draft.policy) != self.policy;
             return has_changed.then_some(self.map.epoch).ok_or(Refusal::NoChange);
         }
-        Ok(self.begin_epoch(draft, reason, at, author))
+        Ok(self.install_next_map(draft, reason, at, author))
     }
 
     /// Applies [`Command::Catalogue`] by the rules of `version`.
@@ -244,10 +245,10 @@ impl Master {
     }
 
     /// Installs `draft` as the next version of the shard map, and returns its epoch.
-    fn begin_epoch(
+    fn install_next_map(
         &mut self,
         mut draft: MapDraft,
-        reason: Reason,
+        reason: ChangeReason,
         at: WallTime,
         author: Option<&str>,
     ) -> u64 {
@@ -256,7 +257,7 @@ impl Master {
         let author = author.map(|it| it[..it.floor_char_boundary(AUTHOR_MAX)].to_owned());
         let change = Change { author, ..Change::from_diff(&self.map, &draft.map, reason, at) };
         draft.map.handovers.push(change.epoch, &change.moved_ranges);
-        self.history.push(change);
+        self.map_history.push(change);
         MapDraft { map: self.map, next_group: self.next_group, policy: self.policy, .. } = draft;
         self.map.epoch
     }

@@ -32,7 +32,8 @@ pub struct Policy {
     pub is_paused: bool,
     /// The preferred zone for leaders; empty means any zone.
     pub leader_zone: String,
-    /// The command-line flags on which the nodes last agreed. Only changed flags apply, so a restart undoes no command.
+    /// The policy flags on which all nodes' command lines last agreed. A flag takes effect only when it changes, so
+    /// that restarting a node does not undo an operator's later policy change.
     #[serde(skip)]
     pub flags: PolicyOverrides,
     /// Each node's zone. A node without an entry counts as its own zone.
@@ -71,8 +72,8 @@ pub struct PolicyChange {
     pub zones: Vec<(NodeId, String)>,
     /// Nodes that enter (`true`) or leave maintenance.
     pub maintenance: Vec<(NodeId, bool)>,
-    /// Groups to pin (`true`) or unpin.
-    pub pins: Vec<(GroupId, bool)>,
+    /// The groups to exempt from automatic placement changes (`true`), or to stop exempting (`false`).
+    pub group_pin_changes: Vec<(GroupId, bool)>,
 }
 
 /// The impact that the loss of one zone would have.
@@ -117,18 +118,13 @@ impl PolicyOverrides {
     /// Returns only the settings that differ from `earlier`.
     #[must_use]
     pub fn changed_since(&self, earlier: &Self) -> Self {
-        fn changed<T: Clone + PartialEq>(now: Option<&T>, earlier: Option<&T>) -> Option<T> {
-            now.filter(|_| now != earlier).cloned()
-        }
+        let has_new_zone = self.leader_zone != earlier.leader_zone;
         Self {
-            replicas: changed(self.replicas.as_ref(), earlier.replicas.as_ref()),
-            replace_after_s: changed(
-                self.replace_after_s.as_ref(),
-                earlier.replace_after_s.as_ref(),
-            ),
-            balances: changed(self.balances.as_ref(), earlier.balances.as_ref()),
-            is_paused: changed(self.is_paused.as_ref(), earlier.is_paused.as_ref()),
-            leader_zone: changed(self.leader_zone.as_ref(), earlier.leader_zone.as_ref()),
+            replicas: self.replicas.filter(|&it| Some(it) != earlier.replicas),
+            replace_after_s: self.replace_after_s.filter(|&it| Some(it) != earlier.replace_after_s),
+            balances: self.balances.filter(|&it| Some(it) != earlier.balances),
+            is_paused: self.is_paused.filter(|&it| Some(it) != earlier.is_paused),
+            leader_zone: self.leader_zone.clone().filter(|_| has_new_zone),
         }
     }
 
@@ -184,7 +180,7 @@ impl Policy {
     }
 
     /// Whether `group` is exempt from balancing, because it is pinned or was placed manually.
-    pub(super) fn skips_balancing(&self, group: GroupId) -> bool {
+    pub(super) fn is_balancing_exempt(&self, group: GroupId) -> bool {
         self.pinned.contains(&group) || self.handled.contains(&group)
     }
 

@@ -20,31 +20,31 @@ use super::{META, ShardMap, SlotRange};
 
 /// The state of a group's copy of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum SlotCopyState {
     /// An outdated copy from a finished copy pass of an incoming migration. Used only if no group holds the slot.
     StaleCopy,
     /// The group has handed the slot over, but has not deleted its copy yet.
     Frozen,
     /// The group serves the slot, but its current shard map epoch requires migrating the slot to another group.
-    Leaving,
+    MustMigrateAway,
     /// The group serves the slot.
     Served,
 }
 
-/// A range of slots whose copies in one group have the same state.
+/// A range of slots that one group holds, all in the same migration state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldSlotRange {
     /// The first slot.
     pub first: u16,
     /// The last slot, inclusive; less than `SLOT_COUNT`.
     pub last: u16,
-    /// The state of the group's copies.
-    pub state: State,
+    /// The state of these slots in the group, for example whether the group serves them.
+    pub state: SlotCopyState,
     /// The shard map epoch in which the slots were frozen for migration, or else the group's current epoch.
     pub epoch: u64,
 }
 
-/// All slot copies that one group holds, taken while none of them changes state.
+/// The list of slots whose data one group holds, taken while its slot migrations are halted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotInventory {
     /// Whether the group went through a forced quorum recovery, and so may have lost log entries.
@@ -57,11 +57,11 @@ pub struct SlotInventory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LostSlots {
     /// Slots that may have lost writes.
-    pub maybe_stale: Vec<SlotRange>,
+    pub maybe_stale_slots: Vec<SlotRange>,
     /// Slots of which no copy is left, and which restart empty.
     pub emptied_slots: Vec<SlotRange>,
     /// Slots of cross-group transactions that may be partly applied. The slots themselves may have lost nothing.
-    pub partly_applied: Vec<SlotRange>,
+    pub partly_applied_slots: Vec<SlotRange>,
 }
 
 /// The outcome of a recovery: one owner for each slot, and the possible data loss.
@@ -78,7 +78,7 @@ pub struct SlotReconciliation {
 struct SlotCopy {
     group: GroupId,
     is_force_recovered: bool,
-    state: State,
+    state: SlotCopyState,
     epoch: u64,
 }
 
@@ -108,9 +108,10 @@ impl SlotReconciliation {
             runs.retain(|run| run.2 != META);
             runs
         };
-        let maybe_stale = runs_where(|claim| claim.is_some_and(SlotCopy::may_lack_writes));
+        let maybe_stale_slots = runs_where(|claim| claim.is_some_and(SlotCopy::may_lack_writes));
         let emptied_slots = runs_where(|claim| claim.is_none());
-        let losses = LostSlots { maybe_stale, emptied_slots, partly_applied: Vec::new() };
+        let losses =
+            LostSlots { maybe_stale_slots, emptied_slots, partly_applied_slots: Vec::new() };
         Self { owners: runs_where(|_| true), losses }
     }
 
@@ -119,25 +120,28 @@ impl SlotReconciliation {
         self.owners[self.owners.partition_point(|run| run.1 < slot.number())].2
     }
 
-    /// Marks `slots` as possibly having partly applied transactions; see [`LostSlots::partly_applied`].
-    pub fn set_partly_applied(&mut self, slots: &SlotSet) {
+    /// Marks `slots` as possibly having partly applied transactions; see [`LostSlots::partly_applied_slots`].
+    pub fn mark_partly_applied_slots(&mut self, slots: &SlotSet) {
         let owner_of = |slot| if slots.contains(slot) { self.owner_of(slot) } else { META };
-        self.losses.partly_applied = owner_ranges(&Slot::all().map(owner_of).collect::<Vec<_>>());
-        self.losses.partly_applied.retain(|run| run.2 != META);
+        self.losses.partly_applied_slots =
+            owner_ranges(&Slot::all().map(owner_of).collect::<Vec<_>>());
+        self.losses.partly_applied_slots.retain(|run| run.2 != META);
     }
 }
 
 impl SlotCopy {
-    /// Returns a sort key that is higher for a newer copy of the slot. The key's last two fields matter only if shard
-    /// maps have diverged.
+    /// Ranks the groups' copies of one slot: a newer copy sorts higher. The tuple's last two fields only break ties,
+    /// which occur if groups have followed conflicting shard maps.
     fn recency_key(self, owner: GroupId) -> impl Ord {
-        let (is_slot, stays) = (self.state != State::StaleCopy, self.state == State::Served);
+        let (is_slot, stays) =
+            (self.state != SlotCopyState::StaleCopy, self.state == SlotCopyState::Served);
         (is_slot, self.epoch, stays, !self.is_force_recovered, self.group == owner)
     }
 
     /// Whether the copy may be stale. A frozen slot may have been served by a destination that has since lost it.
     fn may_lack_writes(self) -> bool {
-        self.is_force_recovered || matches!(self.state, State::StaleCopy | State::Frozen)
+        self.is_force_recovered
+            || matches!(self.state, SlotCopyState::StaleCopy | SlotCopyState::Frozen)
     }
 }
 
@@ -159,10 +163,11 @@ pub fn slots_text(runs: impl IntoIterator<Item = (u16, u16)>) -> String {
 
 impl std::fmt::Display for LostSlots {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let [stale, emptied, torn] = [&self.maybe_stale, &self.emptied_slots, &self.partly_applied]
-            .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
+        let [stale, emptied, torn] =
+            [&self.maybe_stale_slots, &self.emptied_slots, &self.partly_applied_slots]
+                .map(|runs| slots_text(runs.iter().map(|run| (run.0, run.1))));
         write!(f, "slots that may have lost writes: {stale}; slots that lost all data: {emptied}")?;
-        if !self.partly_applied.is_empty() {
+        if !self.partly_applied_slots.is_empty() {
             write!(f, "; slots of transactions that may be left in part: {torn}")?;
         }
         Ok(())
@@ -175,9 +180,9 @@ mod tests {
     use super::*;
     use crate::layout_owners::tests::node_info;
 
-    /// Returns which group keeps slot 7 and whether its data may be stale, given the slot's `copies` in group 2 (which
-    /// had a quorum recovery) and group 3.
-    fn reconcile_slot(copies: [Option<(State, u64)>; 2]) -> (u32, bool) {
+    /// Decides whether group 2, which was recovered after losing its majority, or group 3 keeps slot 7. `copies` is
+    /// what each holds of the slot. Returns the winner, and whether its data may be stale.
+    fn reconcile_slot(copies: [Option<(SlotCopyState, u64)>; 2]) -> (u32, bool) {
         let map = ShardMap::initial(vec![node_info(1)], 3).expect("valid");
         let inventory = |at: usize| {
             let holding = |(state, epoch)| HeldSlotRange { first: 7, last: 7, state, epoch };
@@ -188,18 +193,21 @@ mod tests {
         let all = SlotReconciliation::new(&[(GroupId(2), &two), (GroupId(3), &three)].into(), &map);
         let find = |runs: &[SlotRange]| runs.iter().find(|it| (it.0..=it.1).contains(&7)).copied();
         assert_eq!(find(&all.losses.emptied_slots).is_some(), copies == [None, None]);
-        (find(&all.owners).expect("each has one").2.0, find(&all.losses.maybe_stale).is_some())
+        (
+            find(&all.owners).expect("each has one").2.0,
+            find(&all.losses.maybe_stale_slots).is_some(),
+        )
     }
 
     #[test]
     fn the_newest_copy_is_kept() {
-        use State::{Frozen, Leaving, Served, StaleCopy};
+        use SlotCopyState::{Frozen, MustMigrateAway, Served, StaleCopy};
         assert_eq!(reconcile_slot([Some((Served, 4)), Some((Served, 5))]), (3, false));
-        assert_eq!(reconcile_slot([Some((Leaving, 5)), Some((Served, 5))]), (3, false));
-        assert_eq!(reconcile_slot([Some((Frozen, 5)), Some((Leaving, 6))]), (3, false));
+        assert_eq!(reconcile_slot([Some((MustMigrateAway, 5)), Some((Served, 5))]), (3, false));
+        assert_eq!(reconcile_slot([Some((Frozen, 5)), Some((MustMigrateAway, 6))]), (3, false));
         assert_eq!(reconcile_slot([Some((Served, 4)), Some((Frozen, 8))]), (3, true));
         assert_eq!(reconcile_slot([Some((Served, 5)), Some((Frozen, 5))]), (2, true));
-        assert_eq!(reconcile_slot([Some((StaleCopy, 9)), Some((Leaving, 5))]), (3, false));
+        assert_eq!(reconcile_slot([Some((StaleCopy, 9)), Some((MustMigrateAway, 5))]), (3, false));
         assert_eq!(reconcile_slot([Some((StaleCopy, 9)), None]), (2, true));
         assert_eq!(reconcile_slot([None, None]), (1, false));
     }

@@ -37,8 +37,8 @@ pub struct GroupInfo {
     pub born: u64,
     /// The epoch in which the map last changed the group's members, or created the group.
     pub members_epoch: u64,
-    /// The data directory IDs of the `founders` at the group's creation, ascending. A member with any other ID counts
-    /// only once the group's log records it. Empty in a new cluster, where no ID is known yet.
+    /// The data directory ID that each initial member had when the group was created, ascending. A member with a
+    /// replaced directory counts only once the group's log records the new ID. Empty in a new cluster.
     pub incarnations: Vec<(NodeId, Incarnation)>,
 }
 
@@ -121,7 +121,7 @@ impl ShardMap {
             return Err(PlacementError::InvalidEpoch(epoch));
         }
         let nodes = checked_nodes(nodes)?;
-        let (groups, lanes) = checked_groups(groups, &nodes)?;
+        let (groups, lanes) = validate_and_split_groups(groups, &nodes)?;
         if meta.id != META {
             return Err(PlacementError::InvalidMetaId(meta.id));
         }
@@ -144,7 +144,7 @@ impl ShardMap {
         MapParts { epoch, nodes, meta, groups, draining, leaving, layout, slot_ranges, handovers }
     }
 
-    /// Returns the data groups and the extra lanes of multi-leader groups, ascending by ID.
+    /// Returns the data groups and the additional Raft logs (lanes) of multi-leader groups, sorted by ID.
     pub(super) fn groups_and_lanes(&self) -> Vec<GroupInfo> {
         self.groups.iter().chain(&self.lanes).cloned().collect()
     }
@@ -192,7 +192,7 @@ impl ShardMap {
         Some(&list[position])
     }
 
-    /// Returns the meta group or a data group, but no lane of a multi-leader group, since lanes follow their group.
+    /// Returns the meta group or a data group. A multi-leader group's extra logs give `None`: they just mirror the group.
     pub(super) fn group_mut(&mut self, id: GroupId) -> Option<&mut GroupInfo> {
         let position = self.groups.binary_search_by_key(&id, |group| group.id).ok();
         if id == META { Some(&mut self.meta) } else { Some(&mut self.groups[position?]) }
@@ -204,7 +204,7 @@ impl ShardMap {
     }
 
     /// Whether every slot still has the owner that the cluster's initial map gave it.
-    pub fn has_initial_owners(&self) -> bool {
+    pub fn slots_have_initial_owners(&self) -> bool {
         self.layout == Layout::Manual && self.handovers().next().is_none()
     }
 
@@ -215,13 +215,13 @@ impl ShardMap {
 
     /// Returns the IDs of a group's Raft logs (lanes), starting with its own. Only a multi-leader group has several.
     pub fn lanes_of(&self, group: GroupId) -> impl Iterator<Item = GroupId> {
-        // A multi-leader group's lanes are numbered without gaps, so stop at the first missing one.
+        // A multi-leader group's Raft logs (lanes) are numbered without gaps, so stop at the first missing one.
         let others = (1..GroupId::LANES_MAX).map(move |lane| group.with_lane(lane));
         std::iter::once(group).chain(others.take_while(|lane| self.group(*lane).is_some()))
     }
 
     /// Whether a group has several leaders.
-    pub fn has_lanes(&self, group: GroupId) -> bool {
+    pub fn is_multi_leader(&self, group: GroupId) -> bool {
         self.group(group.base().with_lane(1)).is_some()
     }
 
@@ -268,7 +268,7 @@ impl ShardMap {
         smp: u16,
     ) -> impl Iterator<Item = &GroupInfo> {
         self.groups.iter().filter(move |group| {
-            Self::home_core(group.id, smp) == core && group.members.contains(&node)
+            Self::core_of_group(group.id, smp) == core && group.members.contains(&node)
         })
     }
 
@@ -277,7 +277,7 @@ impl ShardMap {
     ///
     /// # Panics
     /// If `smp` is 0: every node has a core.
-    pub fn home_core(group: GroupId, smp: u16) -> CoreId {
+    pub fn core_of_group(group: GroupId, smp: u16) -> CoreId {
         assert!(smp > 0, "a node without cores");
         let core = (group.base().0 + group.lane()) % u32::from(smp);
         CoreId(u16::try_from(core).expect("less than smp, which is a u16"))
@@ -314,7 +314,7 @@ pub(super) fn node_ids(nodes: &[NodeInfo]) -> BTreeSet<NodeId> {
 }
 
 /// Validates and sorts `groups`, and splits them into data groups and the extra lanes of multi-leader groups.
-pub(super) fn checked_groups(
+pub(super) fn validate_and_split_groups(
     mut groups: Vec<GroupInfo>,
     nodes: &[NodeInfo],
 ) -> Result<(Vec<GroupInfo>, Vec<GroupInfo>), PlacementError> {
@@ -336,7 +336,7 @@ pub(super) fn checked_groups(
     }
     let lanes = groups.split_off(groups.partition_point(|group| group.id.lane() == 0));
     let is_with_its_group = |lane: &&GroupInfo| {
-        // Compute the ID of the multi-leader group's preceding lane. For lane 1, that is the group's own ID.
+        // Compute the ID of the group's previous Raft log (lane). The first log's ID is the group's own.
         let before = GroupId(lane.id.0 - GroupId::END.0);
         let is_before = |list: &[GroupInfo]| {
             let found = list.binary_search_by_key(&before, |group| group.id);

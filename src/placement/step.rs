@@ -6,7 +6,7 @@ pub(super) const DESCRIPTION_BYTES_MAX: usize = 256;
 
 /// An automatic repair or balancing step, as it is logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct PlacementStep {
     /// The epoch that the step was planned on. The step is dropped if another command changes the map first.
     pub epoch: u64,
     /// A human-readable description of this automatic shard map change and of why it is needed.
@@ -15,7 +15,7 @@ pub struct Step {
     pub action: Action,
 }
 
-/// The shard map change made by an automatic repair or balancing [`Step`].
+/// The shard map change made by an automatic repair or balancing [`PlacementStep`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Moves replicas by assigning new member nodes to the listed groups.

@@ -11,11 +11,14 @@ pub struct NodeTasks {
     pub readmit: Vec<NodeId>,
     /// If set, the node must take a backup and store it under this directory or URL.
     pub back_up: Option<String>,
-    /// Whether another node failed to find its earlier backups. If so, do not back up into a directory that has none.
+    /// Whether another node could not find its earlier backups. If so, a directory without backups may be an unmounted
+    /// share, and this node must not back up into it.
     pub doubts_directory: bool,
-    /// The time of the last successful backup. If set, sync the catalogue with the store and delete expired backups.
+    /// If set, the node must sync the backup list with the store and delete expired backups. The value is the time of
+    /// the last successful backup.
     pub tidy: Option<u64>,
-    /// Backups that a 0.1.3 shard master asks to delete. Ignored, because that release does not verify newer backups.
+    /// The old backups that a shard master of release 0.1.3 asks the node to delete. The node ignores this, because
+    /// that release does not first check that the newer backups are intact.
     pub delete: Vec<String>,
 }
 

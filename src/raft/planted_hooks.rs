@@ -25,15 +25,15 @@ impl RaftConfig {
         cfg!(debug_assertions) && self.planted == Some(bug)
     }
 
-    /// Returns false, because planted bugs are not compiled in.
+    /// Returns false, because this build does not include the deliberate bugs that tests can enable.
     #[cfg(not(feature = "planted-bugs"))]
     #[expect(clippy::unused_self, reason = "the same call with and without the feature")]
     pub(crate) const fn has_bug(&self, _: Bug) -> bool {
         false
     }
 
-    /// Whether the receiver adopts this message's higher term, allowing for planted bugs.
-    pub(crate) fn adopts_term_of(&self, body: &MessageBody) -> bool {
+    /// Whether the receiver adopts this message's higher term. Deliberate bugs enabled by tests can change that.
+    pub(crate) fn should_adopt_message_term(&self, body: &MessageBody) -> bool {
         match body {
             MessageBody::PreVote { .. } if self.has_bug(Bug::PreVoteRaisesTerms) => true,
             MessageBody::PreVoteResponse { .. }

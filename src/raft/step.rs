@@ -5,8 +5,8 @@ use std::cmp::Ordering;
 use sunstar_base::{Micros, NodeId, Term, Time};
 
 use super::replication::{AppendAck, AppendRejection, HeartbeatAck};
-use super::state::{EntryId, Leader, Raft, Role, is_restart_marker};
-use super::types::{Forwarded, HardState, Input, Message, MessageBody, Output};
+use super::state::{EntryId, Leader, Raft, Role, is_restart_counter_vote};
+use super::types::{Forwarded, HardState, Input, Message, MessageBody as Body, Output};
 
 impl Raft {
     /// Processes one input, and appends the resulting work to `output`.
@@ -20,7 +20,9 @@ impl Raft {
             Input::Message(message) => self.receive(now, message, output),
             Input::Appended { term, index } => self.handle_appended(now, term, index, output),
             Input::Applied { index } => self.handle_applied(index, output),
-            Input::Compacted { snapshot, keep_from } => self.handle_compacted(snapshot, keep_from),
+            Input::Compacted { snapshot, keep_from } => {
+                self.compact_log_after_snapshot(snapshot, keep_from);
+            }
             Input::Evicted { keep_from, stored_from } => {
                 self.handle_evicted(keep_from, stored_from);
             }
@@ -46,7 +48,8 @@ impl Raft {
         let HardState { term, vote } = self.hard_state;
         assert!(term >= before.term, "the term fell from {} to {term}", before.term);
         if term == before.term && before.vote.is_some() && vote != before.vote {
-            assert!(vote.is_some_and(is_restart_marker), "{before:?} changed its vote to {vote:?}");
+            let counts_restart = vote.is_some_and(is_restart_counter_vote);
+            assert!(counts_restart, "{before:?} changed its vote to {vote:?}");
         }
         // Rule: the commit index never decreases. Otherwise an applied entry could be overwritten.
         assert!(self.log.commit_index() >= commit_before, "the commit fell below {commit_before}");
@@ -58,7 +61,7 @@ impl Raft {
     /// Applies the term rules to a message, then dispatches it. Source: Raft, figure 2, "Rules for servers", and
     /// etcd's `Step` for pre-vote and check-quorum.
     fn receive(&mut self, now: Time, message: Message, output: &mut Output) {
-        if let MessageBody::Survey { request } = message.body
+        if let Body::Survey { request } = message.body
             && message.from == self.config.node
         {
             return self.handle_hard_state_synced(request, output);
@@ -67,7 +70,7 @@ impl Raft {
             return;
         }
         if let Some(id_source) = &mut self.request_id_source {
-            id_source.mix_into_seed(now, &message);
+            id_source.mix_message_into_seed(now, &message);
         }
         self.record_non_member_contact(now, message.from);
         self.wake(now);
@@ -85,7 +88,7 @@ impl Raft {
                 if self.ignores_vote_request(now, &message) {
                     return self.handle_ignored_vote(now, message.from, output);
                 }
-                if self.config.adopts_term_of(&message.body) {
+                if self.config.should_adopt_message_term(&message.body) {
                     let leader = message.body.is_from_leader().then_some(message.from);
                     self.adopt_term(now, message.term, leader, output);
                 }
@@ -99,70 +102,60 @@ impl Raft {
     fn dispatch(&mut self, now: Time, message: Message, output: &mut Output) {
         let Message { from, term, body, .. } = message;
         match body {
-            MessageBody::PreVote { last_index, last_term } => {
+            Body::PreVote { last_index, last_term } => {
                 let last = EntryId { index: last_index, term: last_term };
                 self.handle_pre_vote(from, term, last, output);
             }
-            MessageBody::PreVoteResponse { granted } => {
+            Body::PreVoteResponse { granted } => {
                 self.handle_pre_vote_response(now, from, term, granted, output);
             }
-            MessageBody::Vote { last_index, last_term, .. } => {
+            Body::Vote { last_index, last_term, .. } => {
                 self.handle_vote(now, from, EntryId { index: last_index, term: last_term }, output);
             }
-            MessageBody::VoteResponse { granted } => {
-                self.handle_vote_response(now, from, granted, output);
-            }
-            MessageBody::Append { previous_index, previous_term, commit_index, entries } => {
+            Body::VoteResponse { granted } => self.handle_vote_response(now, from, granted, output),
+            Body::Append { previous_index, previous_term, commit_index, entries } => {
                 let previous = EntryId { index: previous_index, term: previous_term };
                 self.handle_append(now, from, previous, commit_index, entries, output);
             }
-            MessageBody::AppendResponse { match_index, provisional, partial } => {
-                let (quorum_excluded, is_config_unapplied) = (provisional, partial);
-                let ack = AppendAck { match_index, quorum_excluded, is_config_unapplied };
+            Body::AppendResponse { match_index, provisional, partial } => {
+                let (is_excluded_from_quorum, is_config_unapplied) = (provisional, partial);
+                let ack = AppendAck { match_index, is_excluded_from_quorum, is_config_unapplied };
                 self.handle_append_response(now, from, ack, output);
             }
-            MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-                let recovering = provisional;
+            Body::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
+                let may_lack_data = provisional;
                 let rejection =
-                    AppendRejection { rejected_index, hint_index, hint_term, recovering };
+                    AppendRejection { rejected_index, hint_index, hint_term, may_lack_data };
                 self.handle_append_reject(now, from, rejection, output);
             }
-            MessageBody::Heartbeat { commit_index, round } => {
+            Body::Heartbeat { commit_index, round } => {
                 self.handle_heartbeat(now, from, commit_index, round, output);
             }
-            MessageBody::HeartbeatResponse {
-                round,
-                commit_index,
-                promised,
-                clock,
-                provisional,
-            } => {
+            Body::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
                 let ack = HeartbeatAck {
                     round,
                     commit_index,
                     lease_duration: promised,
                     follower_time: clock,
-                    quorum_excluded: provisional,
+                    is_excluded_from_quorum: provisional,
                 };
                 self.handle_heartbeat_response(now, from, ack, output);
             }
-            MessageBody::ReadIndex { request } => {
-                self.handle_read_index(now, from, request, output);
-            }
-            MessageBody::ReadIndexResponse { request, index } => {
+            Body::ReadIndex { request } => self.handle_read_index(now, from, request, output),
+            Body::ReadIndexResponse { request, index } => {
                 self.handle_read_index_response(from, request, index, output);
             }
-            MessageBody::TimeoutNow => self.handle_timeout_now(now, from, output),
-            MessageBody::Propose { request, kind, payload } => {
+            Body::TimeoutNow => self.handle_timeout_now(now, from, output),
+            Body::Propose { request, kind, payload } => {
                 let forwarded = Forwarded { from, request, kind, payload };
                 self.handle_propose(term, forwarded, output);
             }
-            MessageBody::ProposeResponse { request, result } => {
+            Body::ProposeResponse { request, result } => {
                 self.handle_propose_response(now, from, request, result, output);
             }
-            MessageBody::WhoLeads => self.announce_leadership(now, from, output),
-            MessageBody::Survey { request } => self.answer_recovery_query(from, request, output),
-            MessageBody::SurveyResponse { request, standing } => {
+            Body::WhoLeads => self.announce_leadership(now, from, output),
+            Body::Survey { request } => self.answer_recovery_query(from, request, output),
+            Body::SurveyResponse { request, standing } => {
                 self.handle_recovery_response(now, from, term, request, standing, output);
             }
         }
@@ -172,7 +165,7 @@ impl Raft {
     ///
     /// Non-members are admitted, because the local configuration may be out of date. Quorum counting excludes them.
     fn is_message_admissible(&self, message: &Message) -> bool {
-        let own_vote = matches!(message.body, MessageBody::VoteResponse { .. });
+        let own_vote = matches!(message.body, Body::VoteResponse { .. });
         let node = self.config.node;
         message.to == node && (message.from != node || own_vote) && message.term <= TERM_MAX
     }
@@ -181,22 +174,20 @@ impl Raft {
     /// down. Without this, a group with pre-vote can stay leaderless for ever (etcd#8501).
     fn reject_stale_term(&mut self, now: Time, message: &Message, output: &mut Output) {
         let body = match message.body {
-            MessageBody::WhoLeads => return self.announce_leadership(now, message.from, output),
-            MessageBody::PreVote { .. } => MessageBody::PreVoteResponse { granted: false },
-            MessageBody::Vote { .. } => MessageBody::VoteResponse { granted: false },
-            MessageBody::Append { .. } | MessageBody::Heartbeat { .. } => {
+            Body::WhoLeads => return self.announce_leadership(now, message.from, output),
+            Body::PreVote { .. } => Body::PreVoteResponse { granted: false },
+            Body::Vote { .. } => Body::VoteResponse { granted: false },
+            Body::Append { .. } | Body::Heartbeat { .. } => {
                 let commit_index = self.log.commit_index();
-                MessageBody::HeartbeatResponse {
+                Body::HeartbeatResponse {
                     round: 0,
                     commit_index,
                     promised: Micros(0),
                     clock: now,
-                    provisional: self.is_excluded_from_quorums(),
+                    provisional: self.is_excluded_from_quorum(),
                 }
             }
-            MessageBody::ReadIndex { request } => {
-                MessageBody::ReadIndexResponse { request, index: None }
-            }
+            Body::ReadIndex { request } => Body::ReadIndexResponse { request, index: None },
             _ => return,
         };
         output.messages_after_durable.push(self.build_message(message.from, body));

@@ -9,7 +9,7 @@ impl Raft {
     /// Returns when the next `Input::Tick` is due; `Time(u64::MAX)` if never.
     pub fn deadline(&self) -> Time {
         let waiters = self.waiters_deadline().min(self.forwarding.deadline());
-        waiters.min(self.role_deadline())
+        waiters.min(self.next_deadline_for_role())
     }
 
     /// Extends a leader's check-quorum timeout by `grace`, if the failure detector reports a quorum as up. A host
@@ -22,7 +22,7 @@ impl Raft {
         }
     }
 
-    fn role_deadline(&self) -> Time {
+    fn next_deadline_for_role(&self) -> Time {
         match &self.role {
             Role::Follower(follower) => {
                 let timer_runs = self.may_campaign() && !self.is_election_timer_paused();
@@ -33,7 +33,7 @@ impl Raft {
             Role::PreCandidate(candidacy) | Role::Candidate(candidacy) => candidacy.election_at,
             Role::Leader(leader) if leader.quiescent => NEVER,
             Role::Leader(leader) => {
-                let round = leader.reads.awaited_round();
+                let round = leader.reads.oldest_pending_round();
                 let interval = self.config.heartbeat_interval;
                 let due = leader.peers.iter().map(|peer| peer.heartbeat_due(interval, round));
                 let transfer_deadline = leader.transfer.map_or(NEVER, |transfer| transfer.deadline);
@@ -70,7 +70,7 @@ impl Raft {
                     return self.become_follower(now, None, output);
                 }
                 if !self.maybe_quiesce(now) {
-                    self.widen_late_read_round(now, output);
+                    self.broadcast_overdue_read_round(now, output);
                     self.send_due_heartbeats(now, output);
                 }
             }

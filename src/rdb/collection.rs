@@ -36,7 +36,7 @@ pub struct Collection {
     /// The expiry times of a hash's fields in milliseconds, up to the last field that has one; 0 for none.
     field_expiries: Vec<u64>,
     /// A stream's counters and consumer groups, unless they are empty.
-    stream: Option<Box<StreamState>>,
+    stream_state: Option<Box<StreamState>>,
 }
 
 /// The maximum size of one listpack or other packed encoding, unless the limit on elements is higher.
@@ -50,7 +50,7 @@ impl Collection {
             lengths: Vec::new(),
             bytes: Vec::new(),
             field_expiries: Vec::new(),
-            stream: None,
+            stream_state: None,
         }
     }
 
@@ -64,7 +64,7 @@ impl Collection {
         self.bytes.len()
             + size_of_val(self.lengths.as_slice())
             + size_of_val(self.field_expiries.as_slice())
-            + self.stream.as_deref().map_or(0, StreamState::memory_bytes)
+            + self.stream_state.as_deref().map_or(0, StreamState::memory_bytes)
     }
 
     /// Appends an element.
@@ -75,7 +75,7 @@ impl Collection {
     }
 
     /// Appends a field that expires at `deadline`, in milliseconds since the Unix epoch, unless that is 0.
-    pub fn push_expiring(&mut self, name: &[u8], value: &[u8], deadline: u64) {
+    pub fn push_field_with_expiry(&mut self, name: &[u8], value: &[u8], deadline: u64) {
         if deadline != 0 {
             self.field_expiries.resize(self.lengths.len(), 0);
             self.field_expiries.push(deadline);
@@ -103,23 +103,22 @@ impl Collection {
     /// Each element's name and value.
     pub fn elements(&self) -> impl ExactSizeIterator<Item = [&[u8]; 2]> {
         let mut rest = &self.bytes[..];
-        self.lengths
-            .iter()
-            .map(move |sizes| sizes.map(|size| rest.split_off(..size).unwrap_or_default()))
+        let lengths = self.lengths.iter();
+        lengths.map(move |sizes| sizes.map(|size| rest.split_off(..size).unwrap_or_default()))
     }
 
     /// A stream's counters and groups.
     pub fn stream_state(&self) -> &StreamState {
-        self.stream.as_deref().unwrap_or(const { &StreamState::EMPTY })
+        self.stream_state.as_deref().unwrap_or(const { &StreamState::EMPTY })
     }
 
     /// Sets a stream's counters and consumer groups.
     pub fn set_stream_state(&mut self, state: StreamState) {
-        self.stream = (state != StreamState::EMPTY).then(|| Box::new(state));
+        self.stream_state = (state != StreamState::EMPTY).then(|| Box::new(state));
     }
 
     /// Returns the elements with their expiry times; for a stream, only its entries.
-    pub(crate) fn output_elements(&self) -> impl Iterator<Item = Element<'_>> {
+    pub(crate) fn elements_with_expiries(&self) -> impl Iterator<Item = Element<'_>> {
         let all = self.elements().zip(self.field_expiries());
         let written = all.skip(usize::from(self.kind == Type::Stream));
         written.map(|([name, value], deadline)| Element { name, value, deadline })
@@ -127,7 +126,7 @@ impl Collection {
 
     pub(crate) fn summary(&self) -> CollectionSummary {
         let mut outline = CollectionSummary::new(self.kind);
-        outline.add_elements(self.output_elements());
+        outline.add_elements(self.elements_with_expiries());
         if let (Type::Stream, Some([_, last])) = (self.kind, self.elements().next()) {
             outline.set_last_id(StreamId::from_bytes(last));
         }

@@ -13,7 +13,7 @@ use sunstar_base::decimal;
 
 use crate::collection::PACKED_BYTES_MAX;
 use crate::input::Input;
-use crate::output::{Output, push_number, push_string};
+use crate::output::{ByteSink, push_number, push_string};
 use crate::{Collection, Element, Error, Type, VALKEY_VERSION, Value};
 
 pub(crate) const VALKEY_HASH_TYPE: u8 = 22;
@@ -56,7 +56,7 @@ pub(crate) fn read_expiring_hash(
             deadline = date.map_or(0, |date| date.clamp(1, EXPIRY_MS_MAX));
         }
         hash = hash.filter(|it| it.size() <= size_max).zip(field).map(|(mut hash, field)| {
-            hash.push_expiring(&field.0, &field.1, deadline);
+            hash.push_field_with_expiry(&field.0, &field.1, deadline);
             hash
         });
     }
@@ -74,7 +74,7 @@ fn read_packed(input: &mut Input<impl Read>, size_max: usize) -> Result<Value, E
             return Some(());
         };
         let date = u64::try_from(decimal::read(text)?).ok().filter(|&it| it <= EXPIRY_MS_MAX)?;
-        hash.push_expiring(name, value, date);
+        hash.push_field_with_expiry(name, value, date);
         texts.clear();
         (hash.size() <= size_max).then_some(())
     });
@@ -95,7 +95,7 @@ pub fn shifted_expiry(deadline: u64, by_ms: i64) -> u64 {
 }
 
 /// Writes a hash field in the encoding `REDIS_HASH_TYPE` or `VALKEY_HASH_TYPE`.
-pub(crate) fn write_field(field: Element<'_>, code: u8, earliest: u64, out: &mut impl Output) {
+pub(crate) fn write_field(field: Element<'_>, code: u8, earliest: u64, out: &mut impl ByteSink) {
     let Element { name, value, deadline } = field;
     if code == REDIS_HASH_TYPE {
         push_number(out, if deadline == 0 { 0 } else { deadline - earliest + 1 });

@@ -5,15 +5,16 @@ use std::io::Read;
 use sunstar_base::Rules;
 use sunstar_base::decimal::Decimal;
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
-use sunstar_meter::{self as meter, YIELD_CHUNK_BYTES};
+use sunstar_meter::{self as meter, BYTES_BETWEEN_YIELD_CHECKS};
 
+use self::StringEncoding::{Compressed, Integer, Plain};
 use crate::packed::{self, DecodeFn};
-use crate::{CRC, Digest, Error};
+use crate::{CRC, Crc64Digest, Error};
 
 /// A byte source that tracks the count and checksum of the bytes read. It never reads ahead.
 pub(crate) struct Input<R> {
     source: R,
-    digest: Digest,
+    running_crc: Crc64Digest,
     pub(crate) position: u64,
     pub(crate) string_bytes_max: usize,
     pub(crate) listpack_decoder: DecodeFn,
@@ -34,7 +35,7 @@ impl<R: Read> Input<R> {
     pub(crate) fn new(source: R) -> Self {
         Self {
             source,
-            digest: CRC.digest(),
+            running_crc: CRC.digest(),
             position: 0,
             string_bytes_max: LONG_VALUE_MAX,
             listpack_decoder: packed::decode_listpack,
@@ -43,7 +44,7 @@ impl<R: Read> Input<R> {
     }
 
     pub(crate) fn checksum(&self) -> u64 {
-        self.digest.clone().finalize()
+        self.running_crc.clone().finalize()
     }
 
     pub(crate) fn read_array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
@@ -83,12 +84,12 @@ impl<R: Read> Input<R> {
 
     pub(crate) fn string_up_to(&mut self, limit: usize) -> Result<Option<Vec<u8>>, Error> {
         match self.read_encoding()? {
-            StringEncoding::Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
-            StringEncoding::Plain(length) => match checked_length(length, limit) {
+            Integer(number) => Ok(Some(Decimal::new(number).as_slice().to_vec())),
+            Plain(length) => match checked_length(length, limit) {
                 Some(length) => self.read_bytes(length).map(Some),
                 None => self.skip(length).map(|()| None),
             },
-            StringEncoding::Compressed { stored_len, original_len: length } => {
+            Compressed { stored_len, original_len: length } => {
                 match checked_length(length, limit) {
                     Some(length) => self.decompress(stored_len, length).map(Some),
                     None => self.skip(stored_len).map(|()| None),
@@ -109,23 +110,18 @@ impl<R: Read> Input<R> {
 
     pub(crate) fn skip_string(&mut self) -> Result<(), Error> {
         match self.read_encoding()? {
-            StringEncoding::Integer(_) => Ok(()),
-            StringEncoding::Plain(stored_len) | StringEncoding::Compressed { stored_len, .. } => {
-                self.skip(stored_len)
-            }
+            Integer(_) => Ok(()),
+            Plain(stored_len) | Compressed { stored_len, .. } => self.skip(stored_len),
         }
     }
 
     fn read_encoding(&mut self) -> Result<StringEncoding, Error> {
         Ok(match self.read_byte()? {
-            0xC0 => StringEncoding::Integer(i8::from_le_bytes(self.read_array()?).into()),
-            0xC1 => StringEncoding::Integer(i16::from_le_bytes(self.read_array()?).into()),
-            0xC2 => StringEncoding::Integer(i32::from_le_bytes(self.read_array()?).into()),
-            0xC3 => StringEncoding::Compressed {
-                stored_len: self.read_len()?,
-                original_len: self.read_len()?,
-            },
-            first => StringEncoding::Plain(self.decode_length(first)?),
+            0xC0 => Integer(i8::from_le_bytes(self.read_array()?).into()),
+            0xC1 => Integer(i16::from_le_bytes(self.read_array()?).into()),
+            0xC2 => Integer(i32::from_le_bytes(self.read_array()?).into()),
+            0xC3 => Compressed { stored_len: self.read_len()?, original_len: self.read_len()? },
+            first => Plain(self.decode_length(first)?),
         })
     }
 
@@ -158,13 +154,13 @@ impl<R: Read> Input<R> {
             if start == bytes.capacity() {
                 bytes.reserve_exact(left.min(start));
             }
-            bytes.resize(bytes.capacity().min(start + left.min(YIELD_CHUNK_BYTES)), 0);
+            bytes.resize(bytes.capacity().min(start + left.min(BYTES_BETWEEN_YIELD_CHECKS)), 0);
             self.read_metered(&mut bytes[start..], 8)?;
         }
         Ok(bytes)
     }
 
-    /// Reads exactly `bytes.len()` bytes. The instructions charged to the meter include the cost of parsing short strings.
+    /// Reads exactly `bytes.len()` bytes, and charges the command's CPU budget for reading and parsing short strings.
     fn read_exact(&mut self, bytes: &mut [u8]) -> Result<(), Error> {
         self.read_metered(bytes, 2)
     }
@@ -172,7 +168,7 @@ impl<R: Read> Input<R> {
     fn read_metered(&mut self, bytes: &mut [u8], bytes_per_instruction: u64) -> Result<(), Error> {
         self.source.read_exact(bytes)?;
         meter::charge(4 + bytes.len() as u64 / bytes_per_instruction);
-        self.digest.update(bytes);
+        self.running_crc.update(bytes);
         self.position += bytes.len() as u64;
         Ok(())
     }

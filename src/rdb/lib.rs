@@ -56,7 +56,7 @@ const fn is_redis_8(version: u16) -> bool {
 static CRC: crc::Crc<u64, crc::Table<16>> =
     crc::Crc::<u64, crc::Table<16>>::new(&crc::CRC_64_REDIS);
 
-type Digest = crc::Digest<'static, u64, crc::Table<16>>;
+type Crc64Digest = crc::Digest<'static, u64, crc::Table<16>>;
 
 /// The opcodes that start each part of a file. `value.rs` has the types other than strings.
 mod code {

@@ -3,7 +3,7 @@
 use sunstar_base::decimal;
 
 /// A destination for encoded bytes: an in-memory payload or a file.
-pub(crate) trait Output {
+pub(crate) trait ByteSink {
     /// Returns the output buffer, for appending a few bytes.
     fn buffer(&mut self) -> &mut Vec<u8>;
 
@@ -11,7 +11,7 @@ pub(crate) trait Output {
     fn put(&mut self, bytes: &[u8]);
 }
 
-impl Output for Vec<u8> {
+impl ByteSink for Vec<u8> {
     fn buffer(&mut self) -> &mut Self {
         self
     }
@@ -23,7 +23,7 @@ impl Output for Vec<u8> {
 
 /// Encodes a string as Redis does with `rdbcompression no`. Sessions cache the replies to `DUMP`, so these bytes are
 /// replicated state and must not depend on a compressor's version.
-pub(crate) fn push_string(out: &mut impl Output, text: &[u8]) {
+pub(crate) fn push_string(out: &mut impl ByteSink, text: &[u8]) {
     if let Some(number) = decimal::read(text).and_then(|number| i32::try_from(number).ok()) {
         let (tag, width) = match number {
             -0x80..0x80 => (0xC0, 1),
@@ -38,11 +38,11 @@ pub(crate) fn push_string(out: &mut impl Output, text: &[u8]) {
     out.put(text);
 }
 
-pub(crate) fn push_length(out: &mut impl Output, length: usize) {
+pub(crate) fn push_length(out: &mut impl ByteSink, length: usize) {
     push_number(out, length as u64);
 }
 
-pub(crate) fn push_number(out: &mut impl Output, number: u64) {
+pub(crate) fn push_number(out: &mut impl ByteSink, number: u64) {
     let Ok(length) = u32::try_from(number) else {
         return out.buffer().extend([0x81].into_iter().chain(number.to_be_bytes()));
     };

@@ -3,7 +3,7 @@
 
 use sunstar_base::decimal::Decimal;
 
-use crate::output::{Output, push_length};
+use crate::output::{ByteSink, push_length};
 
 pub(crate) type ElementVisitor<'a> = &'a mut dyn FnMut(&[u8]) -> Option<()>;
 pub(crate) type DecodeFn = fn(&[u8], ElementVisitor<'_>) -> Option<()>;
@@ -67,11 +67,12 @@ fn decode_entries(
     Some(())
 }
 
-/// Listpack entry sizes that exactly fill their backlen field, to which all but Redis 8.8 prepend a zero byte.
+/// The listpack entry sizes at which the width of the trailing length field (backlen) depends on the Redis version. The
+/// size just fits the field, but all versions except 8.8 still prepend a zero byte.
 const BACKLEN_BOUNDARIES: [usize; 3] = [16_383, 2_097_151, 268_435_455];
 
 /// Returns whether Redis 8.8 and other versions encode this string's listpack entry differently.
-pub(crate) fn has_versioned_encoding(string: &[u8]) -> bool {
+pub(crate) fn differs_by_redis_version(string: &[u8]) -> bool {
     BACKLEN_BOUNDARIES.contains(&(5 + string.len()))
 }
 
@@ -88,13 +89,13 @@ fn encode_backlen(size: usize, width: usize) -> impl Iterator<Item = u8> {
 }
 
 /// The listpack builder borrows strings of at least this length instead of copying them.
-const BORROW_THRESHOLD: usize = 1 << 10;
+const ZERO_COPY_STRING_BYTES: usize = 1 << 10;
 
 /// A listpack builder.
 pub(crate) struct Listpack<'a> {
     entries: Vec<u8>,
     /// The strings that are too long to copy into `entries`, each with its offset in `entries`.
-    long_strings: Vec<(usize, &'a [u8])>,
+    borrowed_long_strings: Vec<(usize, &'a [u8])>,
     /// The number of entries, saturating at `u16::MAX`.
     count: u16,
     is_for_redis_8_8: bool,
@@ -102,7 +103,7 @@ pub(crate) struct Listpack<'a> {
 
 impl<'a> Listpack<'a> {
     pub(crate) const fn new(is_for_redis_8_8: bool) -> Self {
-        Self { entries: Vec::new(), long_strings: Vec::new(), count: 0, is_for_redis_8_8 }
+        Self { entries: Vec::new(), borrowed_long_strings: Vec::new(), count: 0, is_for_redis_8_8 }
     }
 
     pub(crate) fn push_numbers(&mut self, numbers: &[u64]) {
@@ -127,13 +128,13 @@ impl<'a> Listpack<'a> {
     }
 
     /// Writes the listpack as an RDB string.
-    pub(crate) fn write(self, out: &mut impl Output) {
-        let long: usize = self.long_strings.iter().map(|(_, string)| string.len()).sum();
+    pub(crate) fn write(self, out: &mut impl ByteSink) {
+        let long: usize = self.borrowed_long_strings.iter().map(|(_, string)| string.len()).sum();
         let (size, mut written) = (6 + self.entries.len() + long + END_MARKER.len(), 0);
         push_length(out, size);
         out.put(&size.to_le_bytes()[..4]);
         out.put(&self.count.to_le_bytes());
-        for (at, string) in self.long_strings {
+        for (at, string) in self.borrowed_long_strings {
             out.put(&self.entries[written..at]);
             out.put(string);
             written = at;
@@ -146,10 +147,10 @@ impl<'a> Listpack<'a> {
         self.count = self.count.saturating_add(1);
         self.entries.push(tag);
         self.entries.extend_from_slice(number);
-        if string.len() < BORROW_THRESHOLD {
+        if string.len() < ZERO_COPY_STRING_BYTES {
             self.entries.extend_from_slice(string);
         } else {
-            self.long_strings.push((self.entries.len(), string));
+            self.borrowed_long_strings.push((self.entries.len(), string));
         }
         let size = 1 + number.len() + string.len();
         self.entries.extend(encode_backlen(size, backlen_width(size, self.is_for_redis_8_8)));

@@ -5,13 +5,13 @@
 
 use sunstar_base::limits::{LONG_VALUE_MAX, VALUE_MAX};
 use sunstar_base::{ClusterVersion, Rules};
-use sunstar_meter::{self as meter, YIELD_CHUNK_BYTES};
+use sunstar_meter::{self as meter, BYTES_BETWEEN_YIELD_CHECKS};
 
 use crate::input::Input;
 use crate::output::{push_length, push_string};
 use crate::stream_state::STREAM_V5;
 use crate::{
-    CRC, Collection, Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code,
+    CRC, Collection, Crc64Digest, Error, REDIS_7_4, REDIS_8_8, VALKEY_VERSION, Value, code,
     expiring_hash, packed, value,
 };
 
@@ -38,7 +38,7 @@ pub fn write_long_string<'a>(
     let (mut head, mut digest) = (vec![code::TYPE_STRING], CRC.digest());
     push_length(&mut head, length);
     let mut covered = |bytes: &[u8]| {
-        update_digest(&mut digest, bytes);
+        update_crc(&mut digest, bytes);
         write(bytes);
     };
     covered(&head);
@@ -53,7 +53,7 @@ pub fn dump_collection(collection: &Collection) -> Vec<u8> {
     let code = outline.type_code(state);
     let (mut payload, needs_redis_8_8) = (vec![code], code == STREAM_V5);
     outline.write_start(code, &mut payload);
-    outline.write_chunk(code, collection.output_elements(), &mut payload, needs_redis_8_8);
+    outline.write_chunk(code, collection.elements_with_expiries(), &mut payload, needs_redis_8_8);
     outline.write_end(code, state, &mut payload);
     let version = match code {
         STREAM_V5 => REDIS_8_8,
@@ -80,12 +80,12 @@ fn append_versioned_footer(mut payload: Vec<u8>, version: u16) -> Vec<u8> {
 
 fn checksum_of(bytes: &[u8]) -> u64 {
     let mut digest = CRC.digest();
-    update_digest(&mut digest, bytes);
+    update_crc(&mut digest, bytes);
     digest.finalize()
 }
 
-fn update_digest(digest: &mut Digest, bytes: &[u8]) {
-    for step in bytes.chunks(YIELD_CHUNK_BYTES) {
+fn update_crc(digest: &mut Crc64Digest, bytes: &[u8]) {
+    for step in bytes.chunks(BYTES_BETWEEN_YIELD_CHECKS) {
         meter::charge(step.len() as u64 / 8);
         digest.update(step);
     }

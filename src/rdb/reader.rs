@@ -6,7 +6,7 @@ use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
-use crate::value::LayoutField::{Bytes, Lengths, Repeated, Text};
+use crate::value::LayoutField::{FixedLengthBytes, Lengths, Repeated, Text};
 use crate::value::{self, TypeName, Value, skip_fields, skip_key_metadata, skip_module};
 use crate::{Error, REDIS_8_8, VALKEY_VERSION, code, is_redis_8};
 
@@ -17,7 +17,7 @@ pub struct Reader<R> {
     /// The database of the keys that follow.
     database: u64,
     is_aof_base: bool,
-    replication_database: u64,
+    replication_start_db: u64,
     /// The key whose value could not be read.
     failed_key: Option<Vec<u8>>,
 }
@@ -69,7 +69,7 @@ impl<R: Read> Reader<R> {
                 version,
                 database: 0,
                 is_aof_base: false,
-                replication_database: 0,
+                replication_start_db: 0,
                 failed_key: None,
             }),
             version => Err(Error::UnknownVersion(version)),
@@ -88,8 +88,8 @@ impl<R: Read> Reader<R> {
 
     /// Returns the initial database of the replication stream that follows. Only a replica's stream may start without
     /// `SELECT`.
-    pub const fn replication_database(&self) -> u64 {
-        self.replication_database
+    pub const fn replication_start_db(&self) -> u64 {
+        self.replication_start_db
     }
 
     /// Returns the file's RDB version if it is newer than all known versions.
@@ -123,12 +123,12 @@ impl<R: Read> Reader<R> {
                     match (name.as_deref(), number) {
                         (Some(b"aof-base"), Some(1..)) => self.is_aof_base = true,
                         (Some(b"repl-stream-db"), Some(number)) => {
-                            self.replication_database = number;
+                            self.replication_start_db = number;
                         }
                         _ => {}
                     }
                 }
-                code::OP_LFU_FREQUENCY => skip_fields(input, &[Bytes(1)])?,
+                code::OP_LFU_FREQUENCY => skip_fields(input, &[FixedLengthBytes(1)])?,
                 code::OP_IDLE_TIME => skip_fields(input, &[Lengths(1)])?,
                 code::OP_SLOT_INFO => skip_fields(input, &[Lengths(3)])?,
                 code::OP_MODULE_AUX => break Item::ModuleData(skip_module(input)?),

@@ -13,7 +13,7 @@ use sunstar_base::decimal;
 use sunstar_base::limits::VALUE_MAX;
 
 use crate::input::Input;
-use crate::output::{Output, push_string};
+use crate::output::{ByteSink, push_string};
 use crate::packed::{self, Listpack};
 use crate::{Collection, Element, Error, StreamId, Type, TypeName, Value, stream_state};
 
@@ -44,9 +44,8 @@ pub(crate) fn read_stream(
             if decoder.is_too_large { 0 } else { input.packed_bytes_max(LISTPACK_BYTES_MAX) };
         match input.string_up_to(limit)? {
             Some(node) => {
-                decoder
-                    .listpack(StreamId::from_bytes(&base), &node, input.listpack_decoder)
-                    .ok_or(INVALID_STREAM)?;
+                let base = StreamId::from_bytes(&base);
+                decoder.listpack(base, &node, input.listpack_decoder).ok_or(INVALID_STREAM)?;
             }
             None => decoder.is_too_large = true,
         }
@@ -114,13 +113,13 @@ impl Decoder {
         })?;
         let texts = arguments_of(&flat)?;
         let (rest, [ms, sequence]) = (&mut texts.get(2..)?, base.parts());
-        let names = read_counted_strings(rest, 1)?;
+        let names = read_count_prefixed_strings(rest, 1)?;
         read_number(rest)?;
         while !rest.is_empty() && !self.is_too_large {
             let (flags, ms) = (read_number(rest)?, ms.wrapping_add(read_number(rest)?));
             let id = StreamId::new(ms, sequence.wrapping_add(read_number(rest)?));
             let fields: Vec<&[u8]> = if flags & FLAG_SAME_FIELDS == 0 {
-                read_counted_strings(rest, 2)?.to_vec()
+                read_count_prefixed_strings(rest, 2)?.to_vec()
             } else {
                 let values = rest.split_off(..names.len())?;
                 names.iter().zip(values).flat_map(|(&name, &value)| [name, value]).collect()
@@ -139,8 +138,8 @@ impl Decoder {
 
     fn push_entry(&mut self, id: StreamId, fields: &[u8]) -> Option<()> {
         self.last_entry_id = (id > self.last_entry_id && !fields.is_empty()).then_some(id)?;
-        // Report CPU work for the decoded size, because the instruction meter has counted only the encoded bytes, in
-        // which entries share field names.
+        // Count CPU work for the decoded size too. Only the encoded size was counted so far, and that can be much
+        // smaller because entries share their field names.
         sunstar_meter::tick(fields.len() as u64 / 8);
         self.stream.push(&id.to_bytes(), fields);
         self.is_too_large =
@@ -154,20 +153,23 @@ fn read_number(texts: &mut &[&[u8]]) -> Option<u64> {
 }
 
 /// Reads a count, followed by `each` strings per counted item.
-fn read_counted_strings<'a>(texts: &mut &'a [&'a [u8]], each: usize) -> Option<&'a [&'a [u8]]> {
+fn read_count_prefixed_strings<'a>(
+    texts: &mut &'a [&'a [u8]],
+    each: usize,
+) -> Option<&'a [&'a [u8]]> {
     let count = usize::try_from(read_number(texts)?).ok()?.checked_mul(each)?;
     texts.split_off(..count)
 }
 
 /// Returns whether Redis 8.8 and other versions encode an entry with these fields differently.
-pub(crate) fn has_versioned_encoding(fields: &[u8]) -> bool {
-    arguments_of(fields).into_iter().flatten().any(packed::has_versioned_encoding)
+pub(crate) fn differs_by_redis_version(fields: &[u8]) -> bool {
+    arguments_of(fields).into_iter().flatten().any(packed::differs_by_redis_version)
 }
 
 /// Writes stream entries as listpack nodes, as many as [`CollectionSummary::add_elements`](crate::CollectionSummary::add_elements) counted.
 pub(crate) fn write_nodes<'a>(
     entries: impl Iterator<Item = Element<'a>>,
-    out: &mut impl Output,
+    out: &mut impl ByteSink,
     is_for_redis_8_8: bool,
 ) {
     let mut entries = entries.peekable();

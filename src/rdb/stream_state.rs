@@ -12,8 +12,8 @@ use std::io::Read;
 use sunstar_meter as meter;
 
 use crate::input::Input;
-use crate::output::{Output, push_length, push_number, push_string};
-use crate::value::LayoutField::{self, Bytes, Lengths, Repeated, Text};
+use crate::output::{ByteSink, push_length, push_number, push_string};
+use crate::value::LayoutField::{self, FixedLengthBytes, Lengths, Repeated, Text};
 use crate::value::skip_fields;
 use crate::{Error, StreamId};
 
@@ -28,17 +28,17 @@ pub(crate) const STREAM_V5: u8 = 27;
 const UNKNOWN_NUMBER: u64 = u64::MAX;
 
 /// The metered cost, in instructions, of reading or writing a pending entry.
-const PENDING_ENTRY_COST: u64 = 10;
+const PENDING_ENTRY_CPU_COST: u64 = 10;
 
 const INVALID_GROUP: Error = Error::Invalid("consumer group");
-const TIMESTAMP_LAYOUT: LayoutField = Bytes(8);
-const ID_LAYOUT: LayoutField = Bytes(16);
-const PENDING_LAYOUT: LayoutField = Repeated(&[ID_LAYOUT, TIMESTAMP_LAYOUT, Lengths(1)]);
+const TIMESTAMP_LAYOUT: LayoutField = FixedLengthBytes(8);
+const ID_LAYOUT: LayoutField = FixedLengthBytes(16);
+const PENDING_ENTRIES_LAYOUT: LayoutField = Repeated(&[ID_LAYOUT, TIMESTAMP_LAYOUT, Lengths(1)]);
 const CONSUMERS_LAYOUT: LayoutField = Repeated(&[Text, TIMESTAMP_LAYOUT, Repeated(&[ID_LAYOUT])]);
 const CONSUMERS_V3_LAYOUT: LayoutField =
     Repeated(&[Text, TIMESTAMP_LAYOUT, TIMESTAMP_LAYOUT, Repeated(&[ID_LAYOUT])]);
 /// The layout of the idempotency state of `XADD … IDMP`: two settings, each producer's recent IDs, and two counters.
-const PRODUCERS_LAYOUT: &[LayoutField] =
+const IDEMPOTENCY_STATE_LAYOUT: &[LayoutField] =
     &[Lengths(2), Repeated(&[Text, Repeated(&[Text, Lengths(2)])]), Lengths(2)];
 /// A stream's state for deduplicating `XADD`s, with Redis' default settings and no producers.
 const EMPTY_IDEMPOTENCY_STATE: [u64; 5] = [100, 100, 0, 0, 0];
@@ -136,10 +136,10 @@ pub(crate) fn read_stream_state(
         state.max_deleted_id = StreamId::new(input.read_len()?, input.read_len()?);
         state.removed_count = input.read_len()?.saturating_sub(length);
     }
-    let mut decoder = Decoder { input, type_code, remaining_budget: Some(bytes_max) };
+    let mut decoder = Decoder { input, type_code, remaining_memory_bytes: Some(bytes_max) };
     state.groups = decoder.read_list(Decoder::read_group)?;
-    let fits = decoder.remaining_budget.is_some();
-    skip_fields(input, if type_code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
+    let fits = decoder.remaining_memory_bytes.is_some();
+    skip_fields(input, if type_code >= STREAM_V4 { IDEMPOTENCY_STATE_LAYOUT } else { &[] })?;
     if fits && !are_distinct(state.groups.iter().map(|it| &it.name)) {
         return Err(INVALID_GROUP);
     }
@@ -148,17 +148,19 @@ pub(crate) fn read_stream_state(
 
 /// Skips a stream's consumer groups, counters and idempotent producers. Returns the number of consumer groups.
 pub(crate) fn skip_stream_state(input: &mut Input<impl Read>, code: u8) -> Result<u64, Error> {
-    let (counters, group): (_, &[LayoutField]) = match code {
-        STREAM_V1 => (0, &[Text, Lengths(2), PENDING_LAYOUT, CONSUMERS_LAYOUT]),
-        STREAM_V2 => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_LAYOUT]),
-        STREAM_V3 | STREAM_V4 => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_V3_LAYOUT]),
+    const ID_LIST: LayoutField = Repeated(&[ID_LAYOUT]);
+    let counters = if code == STREAM_V1 { 0 } else { 5 };
+    let group: &[LayoutField] = match code {
+        STREAM_V1 => &[Text, Lengths(2), PENDING_ENTRIES_LAYOUT, CONSUMERS_LAYOUT],
+        STREAM_V2 => &[Text, Lengths(3), PENDING_ENTRIES_LAYOUT, CONSUMERS_LAYOUT],
+        STREAM_V3 | STREAM_V4 => &[Text, Lengths(3), PENDING_ENTRIES_LAYOUT, CONSUMERS_V3_LAYOUT],
         // The newest encoding also lists the entries that `XNACK` has released.
-        _ => (5, &[Text, Lengths(3), PENDING_LAYOUT, CONSUMERS_V3_LAYOUT, Repeated(&[ID_LAYOUT])]),
+        _ => &[Text, Lengths(3), PENDING_ENTRIES_LAYOUT, CONSUMERS_V3_LAYOUT, ID_LIST],
     };
     skip_fields(input, &[Lengths(counters)])?;
     let groups = input.read_len()?;
     (0..groups).try_for_each(|_| skip_fields(input, group))?;
-    skip_fields(input, if code >= STREAM_V4 { PRODUCERS_LAYOUT } else { &[] })?;
+    skip_fields(input, if code >= STREAM_V4 { IDEMPOTENCY_STATE_LAYOUT } else { &[] })?;
     Ok(groups)
 }
 
@@ -166,18 +168,15 @@ struct Decoder<'a, R> {
     input: &'a mut Input<R>,
     type_code: u8,
     /// The remaining memory limit in bytes; `None` once it is exceeded, after which the rest is read and discarded.
-    remaining_budget: Option<usize>,
+    remaining_memory_bytes: Option<usize>,
 }
 
 impl<R: Read> Decoder<'_, R> {
     fn read_group(&mut self) -> Result<ConsumerGroup, Error> {
         let (name, last_id) =
             (self.read_name()?, StreamId::new(self.input.read_len()?, self.input.read_len()?));
-        let entries_read = if self.type_code >= STREAM_V2 {
-            none_if_unknown(self.input.read_len()?)
-        } else {
-            None
-        };
+        let has_counter = self.type_code >= STREAM_V2;
+        let entries_read = if has_counter { none_if_unknown(self.input.read_len()?) } else { None };
         let pending = self.read_list(|it| {
             Ok(PendingEntry {
                 id: it.read_id()?,
@@ -192,19 +191,16 @@ impl<R: Read> Decoder<'_, R> {
             if self.type_code >= STREAM_V5 { self.read_list(Self::read_id)? } else { Vec::new() };
         let mut group =
             ConsumerGroup { name, last_id, entries_read, consumers, pending, unowned_pending };
-        if self.remaining_budget.is_some() {
-            assign_owners(&mut group, &owned).ok_or(INVALID_GROUP)?;
+        if self.remaining_memory_bytes.is_some() {
+            assign_pending_to_consumers(&mut group, &owned).ok_or(INVALID_GROUP)?;
         }
         Ok(group)
     }
 
     fn read_consumer(&mut self) -> Result<(Consumer, Vec<StreamId>), Error> {
         let (name, seen_ms) = (self.read_name()?, self.read_timestamp()?);
-        let active_ms = none_if_unknown(if self.type_code >= STREAM_V3 {
-            self.read_timestamp()?
-        } else {
-            seen_ms
-        });
+        let active_ms = if self.type_code >= STREAM_V3 { self.read_timestamp()? } else { seen_ms };
+        let active_ms = none_if_unknown(active_ms);
         Ok((Consumer { name, seen_ms, active_ms }, self.read_list(Self::read_id)?))
     }
 
@@ -212,21 +208,20 @@ impl<R: Read> Decoder<'_, R> {
     fn read_list<T>(&mut self, read: fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
         let mut items = Vec::new();
         for _ in 0..self.input.read_len()? {
-            meter::charge(PENDING_ENTRY_COST);
+            meter::charge(PENDING_ENTRY_CPU_COST);
             let item = read(self)?;
-            self.remaining_budget =
-                self.remaining_budget.and_then(|free| free.checked_sub(size_of::<T>()));
-            items.extend(self.remaining_budget.map(|_| item));
+            self.remaining_memory_bytes =
+                self.remaining_memory_bytes.and_then(|free| free.checked_sub(size_of::<T>()));
+            items.extend(self.remaining_memory_bytes.map(|_| item));
         }
         Ok(items)
     }
 
     fn read_name(&mut self) -> Result<Vec<u8>, Error> {
-        let name = self
-            .input
-            .string_up_to(self.remaining_budget.map_or(0, |_| ConsumerGroup::NAME_MAX))?;
-        self.remaining_budget =
-            self.remaining_budget.and_then(|free| free.checked_sub(name.as_ref()?.len()));
+        let bytes_max = self.remaining_memory_bytes.map_or(0, |_| ConsumerGroup::NAME_MAX);
+        let name = self.input.string_up_to(bytes_max)?;
+        self.remaining_memory_bytes =
+            self.remaining_memory_bytes.and_then(|free| free.checked_sub(name.as_ref()?.len()));
         Ok(name.unwrap_or_default())
     }
 
@@ -240,12 +235,12 @@ impl<R: Read> Decoder<'_, R> {
 }
 
 /// Sets each pending entry's owner. Returns `None` unless each is listed exactly once, under a consumer or as unowned.
-fn assign_owners(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<()> {
+fn assign_pending_to_consumers(group: &mut ConsumerGroup, owned: &[Vec<StreamId>]) -> Option<()> {
     let mut is_listed = vec![false; group.pending.len()];
     let lists = owned.iter().enumerate().map(|(owner, ids)| (Some(owner), ids));
     for (owner, ids) in lists.chain([(None, &group.unowned_pending)]) {
         for id in ids {
-            meter::charge(PENDING_ENTRY_COST);
+            meter::charge(PENDING_ENTRY_CPU_COST);
             let found = group.pending.binary_search_by_key(id, |it| it.id);
             let at = found.ok().filter(|&at| !is_listed[at])?;
             (is_listed[at], group.pending[at].owner) = (true, owner);
@@ -274,7 +269,7 @@ pub(crate) fn write_stream_state(
     code: u8,
     length: u64,
     first: StreamId,
-    out: &mut impl Output,
+    out: &mut impl ByteSink,
 ) {
     if code >= STREAM_V2 {
         push_numbers(out, [first.parts(), state.max_deleted_id.parts()].as_flattened());
@@ -290,7 +285,7 @@ pub(crate) fn write_stream_state(
 }
 
 /// Writes a consumer group. Older encodings need an owner for each entry, so released ones go to a consumer with no name.
-fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
+fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl ByteSink) {
     push_string(out, &group.name);
     push_numbers(out, &group.last_id.parts());
     push_number(out, group.entries_read.unwrap_or(UNKNOWN_NUMBER));
@@ -304,7 +299,7 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     });
     push_length(out, group.pending.len());
     for entry in &group.pending {
-        meter::charge(PENDING_ENTRY_COST);
+        meter::charge(PENDING_ENTRY_CPU_COST);
         out.buffer().extend(entry.id.to_bytes());
         out.buffer().extend(entry.delivered_ms.to_le_bytes());
         push_number(out, entry.deliveries);
@@ -324,7 +319,7 @@ fn write_group(group: &ConsumerGroup, code: u8, out: &mut impl Output) {
     }
 }
 
-fn push_ids(out: &mut impl Output, ids: &[StreamId]) {
+fn push_ids(out: &mut impl ByteSink, ids: &[StreamId]) {
     push_length(out, ids.len());
     for id in ids {
         meter::charge(1);
@@ -332,7 +327,7 @@ fn push_ids(out: &mut impl Output, ids: &[StreamId]) {
     }
 }
 
-fn push_numbers(out: &mut impl Output, numbers: &[u64]) {
+fn push_numbers(out: &mut impl ByteSink, numbers: &[u64]) {
     for &number in numbers {
         push_number(out, number);
     }

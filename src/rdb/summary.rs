@@ -3,7 +3,7 @@
 //! Every encoding begins with a count, and the choice of encoding depends on the elements. So there are two passes over
 //! the chunks: first by [`CollectionSummary::add_elements`], and then by the writer.
 
-use crate::output::{Output, push_length, push_number, push_string};
+use crate::output::{ByteSink, push_length, push_number, push_string};
 use crate::{StreamId, StreamState, Type, expiring_hash, stream, stream_state};
 
 /// A collection's element. [`Type`] describes what its name and value hold.
@@ -32,8 +32,8 @@ pub struct CollectionSummary {
 
 impl Element<'_> {
     /// Returns whether Redis 8.8 and other versions need different encodings of this stream entry.
-    pub fn has_versioned_encoding(&self) -> bool {
-        stream::has_versioned_encoding(self.value)
+    pub fn differs_by_redis_version(&self) -> bool {
+        stream::differs_by_redis_version(self.value)
     }
 }
 
@@ -82,7 +82,7 @@ impl CollectionSummary {
         }
     }
 
-    pub(crate) fn write_start(&self, code: u8, out: &mut impl Output) {
+    pub(crate) fn write_start(&self, code: u8, out: &mut impl ByteSink) {
         if let (expiring_hash::REDIS_HASH_TYPE, Some(earliest)) = (code, self.min_expiry) {
             out.put(&earliest.to_le_bytes());
         }
@@ -93,7 +93,7 @@ impl CollectionSummary {
         &self,
         code: u8,
         run: impl Iterator<Item = Element<'a>>,
-        out: &mut impl Output,
+        out: &mut impl ByteSink,
         is_for_redis_8_8: bool,
     ) {
         let run =
@@ -115,7 +115,7 @@ impl CollectionSummary {
         }
     }
 
-    pub(crate) fn write_end(&self, code: u8, state: &StreamState, out: &mut impl Output) {
+    pub(crate) fn write_end(&self, code: u8, state: &StreamState, out: &mut impl ByteSink) {
         if self.kind == Type::Stream {
             let (length, [ms, sequence]) = (self.len as u64, self.last_id.parts());
             for number in [length, ms, sequence] {

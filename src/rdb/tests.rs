@@ -28,14 +28,14 @@ fn string_item(name: &str, value: &str, expiry_ms: Option<i64>) -> Item {
     key_item(name, Value::String(value.into()), expiry_ms)
 }
 
-fn ignored(name: &str, kind: &str) -> Item {
+fn unsupported_type_item(name: &str, kind: &str) -> Item {
     key_item(name, Value::Unsupported(TypeName(kind.into())), None)
 }
 
 /// Returns a hash whose field `a` expires.
 fn expiring_hash(a: &str) -> Collection {
     let mut hash = Collection::new(Type::Hash);
-    hash.push_expiring(b"a", a.as_bytes(), 4_102_444_800_123);
+    hash.push_field_with_expiry(b"a", a.as_bytes(), 4_102_444_800_123);
     hash.push(b"b", b"2");
     hash
 }
@@ -75,7 +75,7 @@ fn sorted_by_name(mut item: Item) -> Item {
         let mut elements: Vec<_> = unsorted.elements().zip(unsorted.field_expiries()).collect();
         elements.sort_by_key(|([name, _], _)| *name);
         for ([name, value], deadline) in elements {
-            collection.push_expiring(name, value, deadline);
+            collection.push_field_with_expiry(name, value, deadline);
         }
     }
     item
@@ -174,7 +174,7 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
         ),
         (b"\x16\x01k\x01\0\x01f\x01v", hash()),
         (b"\x17\x01k\x0f\x0f\0\0\0\x03\0\x81f\x02\x81v\x02\0\x01\xff", hash()),
-        (&[b"\x07\x01k", MODULE_VALUE].concat(), ignored("k", "ReJSON-RL")),
+        (&[b"\x07\x01k", MODULE_VALUE].concat(), unsupported_type_item("k", "ReJSON-RL")),
         (&[b"\xf7", MODULE_VALUE].concat(), Item::ModuleData(TypeName("ReJSON-RL".into()))),
         (b"\xf6\x01n\x03LUA\x01\x01d\x01c", Item::SkippedLibrary(b"n".into())),
         (b"\xfd\x02\0\0\0\0\x01k\0", string_item("k", "", Some(2_000))),
@@ -190,10 +190,10 @@ fn encodings_that_the_fixtures_lack_are_read_or_skipped() {
 /// The layouts come from `DUMP` in Redis 8.6 and 8.8. Another key follows each value, to detect reading too far.
 #[test]
 fn redis_8_types_are_read_or_reported_as_unsupported() {
-    const BODY: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81f\x02\0\x01\
+    const ENCODED_STREAM_BODY: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x1d\x1d\0\0\0\x0a\0\x01\x01\0\x01\x01\x01\x81f\x02\0\x01\
         \x02\x01\0\x01\0\x01\x81v\x02\x04\x01\xff\x01\x01\x01\x01\x01\0\0\x01";
     const ENTRY_ID: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01";
-    const NO_PRODUCER: &[u8] = b"\x40\x64\x40\x64\0\0\0";
+    const EMPTY_IDMP_PRODUCER_LIST: &[u8] = b"\x40\x64\x40\x64\0\0\0";
     let mut stream = Collection::new(Type::Stream);
     stream.push(&[0; 16], ENTRY_ID);
     stream.push(ENTRY_ID, &sunstar_base::call::call_of(["f", "v"]));
@@ -206,16 +206,16 @@ fn redis_8_types_are_read_or_reported_as_unsupported() {
     let [stream, grouped] = [stream, grouped].map(|it| key_item("k", Value::Collection(it), None));
     let released =
         [b"\x01\x01g\x01\x01\x01\x01", ENTRY_ID, &[0; 8], b"\x01\0\x01", ENTRY_ID].concat();
+    let one_producer = b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0";
+    let array = b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long";
+    // This payload is handwritten, because only Redis modules attach metadata to keys.
+    let with_metadata = b"\xf3\x01name\x02\x05\0\0\x01k\x01v";
     let cases: [(&[&[u8]], Item); 5] = [
-        (&[b"\x1b\x01k", BODY, b"\0", NO_PRODUCER], stream.clone()),
-        (
-            &[b"\x1a\x01k", BODY, b"\0\x40\x64\x40\x64\x01\x04prod\x01\x04iid1\x01\x01\x01\0"],
-            stream,
-        ),
-        (&[b"\x1b\x01k", BODY, &released, NO_PRODUCER], grouped),
-        (&[b"\x1c\x01k\x03\x01\0\0\x03\x01x\x01\x01eight...\x03\0\x04long"], ignored("k", "array")),
-        // This payload is handwritten, because only Redis modules attach metadata to keys.
-        (&[b"\xf3\x01name\x02\x05\0\0\x01k\x01v"], ignored("k", "key with a module's metadata")),
+        (&[b"\x1b\x01k", ENCODED_STREAM_BODY, b"\0", EMPTY_IDMP_PRODUCER_LIST], stream.clone()),
+        (&[b"\x1a\x01k", ENCODED_STREAM_BODY, one_producer], stream),
+        (&[b"\x1b\x01k", ENCODED_STREAM_BODY, &released, EMPTY_IDMP_PRODUCER_LIST], grouped),
+        (&[array], unsupported_type_item("k", "array")),
+        (&[with_metadata], unsupported_type_item("k", "key with a module's metadata")),
     ];
     for (parts, item) in cases {
         let file =
@@ -307,7 +307,7 @@ fn stream_encoding_is_paced_by_its_expanded_size() {
     stream.push(&id(0), &id(100));
     (1..=100).for_each(|ms| stream.push(&id(ms), &fields));
     sunstar_meter::begin_call(u64::MAX);
-    let before = sunstar_meter::total_work_used();
+    let before = sunstar_meter::thread_total_work();
     payload::dump_collection(&stream);
-    assert!(sunstar_meter::total_work_used() - before - sunstar_meter::used() >= 10_000);
+    assert!(sunstar_meter::thread_total_work() - before - sunstar_meter::used() >= 10_000);
 }

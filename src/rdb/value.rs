@@ -6,7 +6,7 @@ use std::io::Read;
 use crate::collection::{self, Collection};
 use crate::input::Input;
 use crate::{Error, VALKEY_VERSION, code, expiring_hash, is_redis_8, stream};
-use LayoutField::{Bytes, Lengths, Repeated, Text};
+use LayoutField::{FixedLengthBytes, Lengths, Repeated, Text};
 
 /// A key's decoded value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,11 +31,11 @@ impl fmt::Display for TypeName {
     }
 }
 
-/// A component of an encoding's layout, used for skipping values.
+/// One field in the byte layout of an RDB value. Knowing the layout lets a reader skip the value without decoding.
 #[derive(Clone, Copy)]
 pub(crate) enum LayoutField {
     /// The given number of raw bytes.
-    Bytes(u64),
+    FixedLengthBytes(u64),
     /// The given number of length-encoded integers.
     Lengths(u8),
     /// A string, which may hold a packed collection.
@@ -44,9 +44,9 @@ pub(crate) enum LayoutField {
     Repeated(&'static [Self]),
 }
 
-const EXPIRING_HASH_NAME: &str = "hash with expiring fields";
+const EXPIRING_HASH_TYPE_NAME: &str = "hash with expiring fields";
 const MODULE_TYPE_CODE: u8 = 7;
-const EXPIRY_LAYOUT: LayoutField = Bytes(8);
+const EXPIRY_LAYOUT: LayoutField = FixedLengthBytes(8);
 const EXPIRING_FIELDS_LAYOUT: LayoutField = Repeated(&[Lengths(1), Text, Text]);
 
 pub(crate) fn read_value(
@@ -77,18 +77,18 @@ pub(crate) fn read_value(
     }
 }
 
-/// Returns the name and layout of a type that cluster versions before 5 skip. Type 6 (from release candidates of
-/// Redis 4) is absent, because only the module that wrote the value can determine its length.
+/// Returns the name and field layout needed to skip an RDB type that cluster versions before 5 do not load. Type 6
+/// (module values from Redis 4 release candidates) cannot be skipped: only its module knows its length.
 fn skipped_type_layout(code: u8, version: u16) -> Option<(&'static str, &'static [LayoutField])> {
     Some(match code {
         22 if version >= VALKEY_VERSION => {
-            (EXPIRING_HASH_NAME, &[Repeated(&[Text, Text, EXPIRY_LAYOUT])])
+            (EXPIRING_HASH_TYPE_NAME, &[Repeated(&[Text, Text, EXPIRY_LAYOUT])])
         }
         _ if version >= VALKEY_VERSION => return None,
-        22 => (EXPIRING_HASH_NAME, &[EXPIRING_FIELDS_LAYOUT]),
-        23 => (EXPIRING_HASH_NAME, &[Text]),
-        24 => (EXPIRING_HASH_NAME, &[EXPIRY_LAYOUT, EXPIRING_FIELDS_LAYOUT]),
-        25 => (EXPIRING_HASH_NAME, &[EXPIRY_LAYOUT, Text]),
+        22 => (EXPIRING_HASH_TYPE_NAME, &[EXPIRING_FIELDS_LAYOUT]),
+        23 => (EXPIRING_HASH_TYPE_NAME, &[Text]),
+        24 => (EXPIRING_HASH_TYPE_NAME, &[EXPIRY_LAYOUT, EXPIRING_FIELDS_LAYOUT]),
+        25 => (EXPIRING_HASH_TYPE_NAME, &[EXPIRY_LAYOUT, Text]),
         _ => return None,
     })
 }
@@ -99,7 +99,7 @@ pub(crate) fn skip_fields(
     fields: &[LayoutField],
 ) -> Result<(), Error> {
     fields.iter().try_for_each(|field| match *field {
-        Bytes(count) => input.skip(count),
+        FixedLengthBytes(count) => input.skip(count),
         Lengths(count) => (0..count).try_for_each(|_| input.read_len().map(drop)),
         Text => input.skip_string(),
         Repeated(fields) => (0..input.read_len()?).try_for_each(|_| skip_fields(input, fields)),
@@ -113,7 +113,7 @@ fn skip_array(input: &mut Input<impl Read>) -> Result<Value, Error> {
     for _ in 0..count {
         let field = match [input.read_len()?, input.read_len()?] {
             [_, 0 | 3] => Text,
-            [_, 1 | 2] => Bytes(8),
+            [_, 1 | 2] => FixedLengthBytes(8),
             _ => return Err(Error::Invalid("element of an array")),
         };
         skip_fields(input, &[field])?;
@@ -143,8 +143,8 @@ fn skip_module_fields(input: &mut Input<impl Read>) -> Result<(), Error> {
         let field = match input.read_len()? {
             0 => return Ok(()),
             1 | 2 => Lengths(1),
-            3 => Bytes(4),
-            4 => Bytes(8),
+            3 => FixedLengthBytes(4),
+            4 => FixedLengthBytes(8),
             5 => Text,
             _ => return Err(Error::Invalid("field of a module")),
         };

@@ -2,11 +2,10 @@
 
 use std::io::{self, Read, Seek, Write};
 
-use crate::output::{Output, push_length, push_string};
+use crate::expiring_hash::{REDIS_HASH_TYPE, VALKEY_HASH_TYPE};
+use crate::output::{ByteSink, push_length, push_string};
 use crate::stream_state::{STREAM_V3, STREAM_V5};
-use crate::{
-    CRC, Collection, CollectionSummary, Digest, Element, StreamState, code, expiring_hash,
-};
+use crate::{CRC, Collection, CollectionSummary, Crc64Digest, Element, StreamState, code};
 
 /// A buffered writer of RDB version 9, which Redis 5 and later and every Valkey can load.
 pub struct Writer<W> {
@@ -15,7 +14,7 @@ pub struct Writer<W> {
     is_for_redis_8_8: bool,
     is_for_valkey: bool,
     /// The header of a newer RDB version, if the keys written so far require one.
-    required_header: Option<&'static [u8; 9]>,
+    required_version_header: Option<&'static [u8; 9]>,
 }
 
 const BUFFER_BYTES: usize = 256 << 10;
@@ -25,15 +24,15 @@ impl<W: Write> Writer<W> {
     pub fn new(sink: W) -> Self {
         let buffer = [&b"REDIS0009"[..], &[code::OP_SELECT_DB, 0]].concat();
         Self {
-            out: BufferedSink { sink, digest: CRC.digest(), buffer, result: Ok(()) },
+            out: BufferedSink { sink, running_crc: CRC.digest(), buffer, write_result: Ok(()) },
             database: 0,
             is_for_redis_8_8: false,
             is_for_valkey: false,
-            required_header: None,
+            required_version_header: None,
         }
     }
 
-    /// Begins a snapshot with these function libraries. If there are any, it has version 10, which requires Redis 7.
+    /// Begins an RDB file with these function libraries. Having any makes it RDB version 10, which requires Redis 7.
     pub fn with_libraries<'a>(sink: W, codes: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let (mut writer, mut start) = (Self::new(sink), Vec::new());
         for code in codes {
@@ -46,7 +45,7 @@ impl<W: Write> Writer<W> {
         writer
     }
 
-    /// Encodes [version-dependent](Element::has_versioned_encoding) streams for Redis 8.8 or, by default, for all other
+    /// Encodes [version-dependent](Element::differs_by_redis_version) streams for Redis 8.8 or, by default, for all other
     /// versions.
     #[must_use]
     pub fn for_redis_8_8(self, is_for_redis_8_8: bool) -> Self {
@@ -109,7 +108,7 @@ impl<W: Write> Writer<W> {
     ) -> io::Result<()> {
         let (outline, state) = (value.summary(), value.stream_state());
         let mut open = self.begin_collection(key, &outline, state, expiry_ms);
-        open.write_elements(value.output_elements())?;
+        open.write_elements(value.elements_with_expiries())?;
         open.end(state)
     }
 
@@ -122,16 +121,14 @@ impl<W: Write> Writer<W> {
         expiry_ms: Option<i64>,
     ) -> CollectionWriter<'a, W> {
         let (type_code, header) = match summary.type_code(state) {
-            expiring_hash::REDIS_HASH_TYPE if self.is_for_valkey => {
-                (expiring_hash::VALKEY_HASH_TYPE, Some(b"VALKEY080"))
-            }
-            expiring_hash::REDIS_HASH_TYPE => (expiring_hash::REDIS_HASH_TYPE, Some(b"REDIS0012")),
+            REDIS_HASH_TYPE if self.is_for_valkey => (VALKEY_HASH_TYPE, Some(b"VALKEY080")),
+            REDIS_HASH_TYPE => (REDIS_HASH_TYPE, Some(b"REDIS0012")),
             // Without consumer groups, omit a stream's counters, so that older servers can still load the file.
             _ if state.groups.is_empty() => (summary.kind() as u8, None),
             STREAM_V5 if self.is_for_redis_8_8 => (STREAM_V5, Some(b"REDIS0014")),
             _ => (STREAM_V3, Some(b"REDIS0011")),
         };
-        self.required_header = self.required_header.max(header);
+        self.required_version_header = self.required_version_header.max(header);
         self.begin_record(type_code, key, expiry_ms);
         summary.write_start(type_code, &mut self.out);
         CollectionWriter { writer: self, summary, type_code }
@@ -152,9 +149,9 @@ impl<W: Write> Writer<W> {
     /// If the sink fails.
     pub fn finish(mut self) -> io::Result<W> {
         self.out.flush_with(&[code::OP_EOF]);
-        let BufferedSink { mut sink, digest, result, .. } = self.out;
-        result?;
-        sink.write_all(&digest.finalize().to_le_bytes())?;
+        let BufferedSink { mut sink, running_crc, write_result, .. } = self.out;
+        write_result?;
+        sink.write_all(&running_crc.finalize().to_le_bytes())?;
         Ok(sink)
     }
 }
@@ -166,16 +163,16 @@ impl<W: Read + Write + Seek> Writer<W> {
     /// # Errors
     /// If the sink fails.
     pub fn finish_file(mut self) -> io::Result<W> {
-        if let Some(header) = self.required_header {
+        if let Some(header) = self.required_version_header {
             self.out.flush_with(&[]);
             self.out.take_result()?;
-            let BufferedSink { sink, digest, buffer, .. } = &mut self.out;
+            let BufferedSink { sink, running_crc, buffer, .. } = &mut self.out;
             sink.rewind()?;
             sink.write_all(header)?;
-            *digest = CRC.digest();
-            digest.update(header);
+            *running_crc = CRC.digest();
+            running_crc.update(header);
             while (&mut *sink).take(BUFFER_BYTES as u64).read_to_end(buffer)? > 0 {
-                digest.update(buffer);
+                running_crc.update(buffer);
                 buffer.clear();
             }
         }
@@ -215,30 +212,30 @@ impl<W: Write> CollectionWriter<'_, W> {
 struct BufferedSink<W> {
     sink: W,
     /// The checksum of the bytes flushed so far.
-    digest: Digest,
+    running_crc: Crc64Digest,
     buffer: Vec<u8>,
     /// The first error since the last `take_result`. Nothing is written after an error.
-    result: io::Result<()>,
+    write_result: io::Result<()>,
 }
 
 impl<W: Write> BufferedSink<W> {
     fn take_result(&mut self) -> io::Result<()> {
-        std::mem::replace(&mut self.result, Ok(()))
+        std::mem::replace(&mut self.write_result, Ok(()))
     }
 
     /// Writes the buffered bytes and then `more` to the sink, and updates the checksum.
     fn flush_with(&mut self, more: &[u8]) {
         for bytes in [&self.buffer[..], more] {
-            self.digest.update(bytes);
-            if self.result.is_ok() {
-                self.result = self.sink.write_all(bytes);
+            self.running_crc.update(bytes);
+            if self.write_result.is_ok() {
+                self.write_result = self.sink.write_all(bytes);
             }
         }
         self.buffer.clear();
     }
 }
 
-impl<W: Write> Output for BufferedSink<W> {
+impl<W: Write> ByteSink for BufferedSink<W> {
     fn buffer(&mut self) -> &mut Vec<u8> {
         if self.buffer.len() >= BUFFER_BYTES {
             self.flush_with(&[]);

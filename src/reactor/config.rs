@@ -20,13 +20,13 @@ pub struct ReactorConfig {
     /// The ID of the core that runs this reactor.
     pub core: CoreId,
     /// The number of cores of this node.
-    pub smp: u16,
+    pub core_count: u16,
     /// The shard map that the core starts with.
     pub shard_map: ShardMap,
     /// The seed of all randomness in the reactor.
     pub seed: u64,
     /// The initial offset from the monotonic `Time` to the wall clock, in µs. `Input::WallClockChanged` updates it.
-    pub wall_offset: u64,
+    pub wall_clock_offset_us: u64,
     /// How long a follower waits for its leader: see `raft::RaftConfig`.
     pub election_timeout: Micros,
     /// How often a leader sends heartbeats: see `raft::RaftConfig`.
@@ -36,7 +36,7 @@ pub struct ReactorConfig {
     /// The bytes of one log segment.
     pub segment_bytes: u64,
     /// The seed of the log's checksum salts: see `wal::LogConfig`.
-    pub log_salt_seed: u64,
+    pub segment_salt_seed: u64,
     /// The maximum number of log writes in flight. More let a slow disk overlap flushes; fewer let batches grow.
     pub log_writes_in_flight_max: usize,
     /// The number of live segments above which groups with entries in the oldest one must take a snapshot. A core with
@@ -44,33 +44,34 @@ pub struct ReactorConfig {
     pub live_segments_max: usize,
     /// The bytes of applied entries kept in memory for followers a little behind; those further behind have entries
     /// read back from the log.
-    pub entries_memory_max: u64,
+    pub entry_cache_bytes_max: u64,
     /// The bytes of state that the node may hold, on all its cores together.
     pub memory_max: u64,
-    /// The approximate chunk size, in bytes, for moving a slot to another group. A slot of up to this size is sent
-    /// frozen. A larger one is sent while it is served, followed by the changes made meanwhile.
+    /// The approximate chunk size, in bytes, for moving a slot to another group. A slot that fits one chunk stops
+    /// serving and is sent at once. A larger one is copied while it still serves, followed by the changes made
+    /// meanwhile.
     pub slot_chunk_bytes: usize,
 }
 
 impl ReactorConfig {
     pub(crate) fn clock(&self, now: Time) -> WallTime {
-        WallTime(now.0.saturating_add(self.wall_offset))
+        WallTime(now.0.saturating_add(self.wall_clock_offset_us))
     }
 
     /// Returns the log size, in bytes, that is always allowed, however small the core's state is.
-    pub(crate) const fn base_log_bytes(&self) -> u64 {
+    pub(crate) const fn always_allowed_log_bytes(&self) -> u64 {
         self.segment_bytes.saturating_mul(self.live_segments_max as u64)
     }
 
     /// Whether this core hosts the node's replica of `group`, if the node has one.
     pub(crate) fn is_home_of(&self, group: GroupId) -> bool {
-        ShardMap::home_core(group, self.smp) == self.core
+        ShardMap::core_of_group(group, self.core_count) == self.core
     }
 
     /// The settings of the core's log.
     pub fn log_config(&self) -> wal::LogConfig {
-        let owner = self.identity();
-        wal::LogConfig { owner, segment_bytes: self.segment_bytes, seed: self.log_salt_seed }
+        let seed = self.segment_salt_seed;
+        wal::LogConfig { owner: self.identity(), segment_bytes: self.segment_bytes, seed }
     }
 
     /// Returns the maximum bytes of commands batched into one entry. An entry must fit an empty segment, and simulated
@@ -87,14 +88,16 @@ impl ReactorConfig {
         wal::LogOwner { cluster, node, incarnation, core }
     }
 
-    /// Returns the total bytes that the node's state machines may reach through entries without a memory reservation.
+    /// Returns how large the node's state machines may grow by applying log entries for which no memory was reserved in
+    /// advance: the memory limit plus some slack.
     pub(crate) const fn overcommit_bytes_max(&self) -> u64 {
-        self.memory_max.saturating_add(self.memory_max / OVERCOMMIT_DIVISOR + OVERCOMMIT_BYTES)
+        self.memory_max
+            .saturating_add(self.memory_max / MEMORY_OVERCOMMIT_DIVISOR + MEMORY_OVERCOMMIT_BYTES)
     }
 
     /// The most bytes of commands, reads and unapplied entries that may be in flight on the core.
     pub(crate) fn in_flight_bytes_max(&self) -> u64 {
-        (self.memory_max / u64::from(self.smp) / 2)
+        (self.memory_max / u64::from(self.core_count) / 2)
             .clamp(IN_FLIGHT_BYTES_RANGE.0, IN_FLIGHT_BYTES_RANGE.1)
     }
 }
@@ -118,7 +121,7 @@ pub enum RecoverError {
         "the log of {group} has an entry for a version of the cluster that this program does not know: \
          install the version of sunstar that ran here last, or a newer one"
     )]
-    LaterVersion {
+    UnknownClusterVersion {
         /// The group whose log has the entry.
         group: GroupId,
     },
@@ -146,11 +149,11 @@ pub enum RecoverError {
     },
 }
 
-/// Entries without a memory reservation may push a node over its limit by `limit / OVERCOMMIT_DIVISOR` plus
-/// `OVERCOMMIT_BYTES`. This slack is needed because replicas catch up at different speeds.
-const OVERCOMMIT_DIVISOR: u64 = 4;
+/// Log entries for which no memory was reserved may exceed a node's memory limit by `limit / MEMORY_OVERCOMMIT_DIVISOR`
+/// plus `MEMORY_OVERCOMMIT_BYTES`. This slack is needed because replicas catch up at different speeds.
+const MEMORY_OVERCOMMIT_DIVISOR: u64 = 4;
 
-const OVERCOMMIT_BYTES: u64 = 8 << 20;
+const MEMORY_OVERCOMMIT_BYTES: u64 = 8 << 20;
 
 /// The lower and upper bound on a core's limit of bytes in flight. The lower one fits a few of the
 /// largest frames.

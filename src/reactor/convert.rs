@@ -14,7 +14,7 @@ use sunstar_wire::peer::{
     AppendHead, Entries, PeerBatchBuilder, PeerBody, PeerMessage, PeerRefusal, SharedEntry,
 };
 
-use crate::messages::chunk::{Chunk, ChunkAck};
+use crate::messages::chunk::{ChunkAck, SnapshotChunk};
 use crate::messages::location::GroupLocation;
 
 pub(crate) fn entry_to_record(entry: raft::Entry) -> wal::EntryRecord {
@@ -25,14 +25,14 @@ pub(crate) fn entry_to_record(entry: raft::Entry) -> wal::EntryRecord {
 /// Converts a log record to a Raft entry; `None` if its kind is unknown, which makes recovery fail.
 pub(crate) fn record_to_entry(record: wal::EntryRecord) -> Option<raft::Entry> {
     let wal::EntryRecord { term, index, timestamp, kind, payload } = record;
-    Some(raft::Entry { term, index, timestamp, kind: kind_from_number(kind)?, payload })
+    Some(raft::Entry { term, index, timestamp, kind: entry_kind_from_number(kind)?, payload })
 }
 
-/// Returns the number of an entry's kind on disk and on the wire. Each version upgrade has its own number, because a
-/// program that does not know the version must neither accept nor skip the entry.
+/// Returns the byte that encodes an entry's kind on disk and on the wire. Each cluster version's upgrade entry has its
+/// own code, so that a release without that version fails on it, instead of accepting or skipping it.
 fn entry_kind(kind: EntryKind, payload: &[u8]) -> u8 {
     let raised =
-        Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::raised_version);
+        Some(payload).filter(|_| kind == EntryKind::Command).and_then(Order::new_cluster_version);
     raised.map_or(entry_kind_number(kind), upgrade_entry_kind)
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn entry_kind_number(kind: EntryKind) -> u8 {
     }
 }
 
-fn kind_from_number(number: u8) -> Option<EntryKind> {
+fn entry_kind_from_number(number: u8) -> Option<EntryKind> {
     match number {
         0 | 3..=ENTRY_KIND_MAX => Some(EntryKind::Command),
         1 => Some(EntryKind::Noop),
@@ -63,49 +63,43 @@ fn kind_from_number(number: u8) -> Option<EntryKind> {
 }
 
 pub(crate) fn push_message(batch: &mut PeerBatchBuilder, group: GroupId, message: &raft::Message) {
+    use {MessageBody as Raft, PeerBody as Wire};
     let term = message.term;
     let body = match &message.body {
-        MessageBody::Append { previous_index, previous_term, commit_index, entries } => {
-            let (previous_index, previous_term) = (*previous_index, *previous_term);
-            let head = AppendHead { previous_index, previous_term, commit_index: *commit_index };
+        &Raft::Append { previous_index, previous_term, commit_index, ref entries } => {
+            let head = AppendHead { previous_index, previous_term, commit_index };
             batch.push_shared_append(group, term, head, entries.iter().map(entry_to_wire));
             return;
         }
-        MessageBody::PreVote { last_index, last_term } => {
-            PeerBody::PreVote { last_index: *last_index, last_term: *last_term }
+        &Raft::PreVote { last_index, last_term } => Wire::PreVote { last_index, last_term },
+        Raft::PreVoteResponse { granted } => Wire::PreVoteResponse { granted: *granted },
+        Raft::Vote { last_index, last_term, transfer } => {
+            Wire::Vote { last_index: *last_index, last_term: *last_term, transfer: *transfer }
         }
-        MessageBody::PreVoteResponse { granted } => PeerBody::PreVoteResponse { granted: *granted },
-        MessageBody::Vote { last_index, last_term, transfer } => {
-            PeerBody::Vote { last_index: *last_index, last_term: *last_term, transfer: *transfer }
+        Raft::VoteResponse { granted } => Wire::VoteResponse { granted: *granted },
+        &Raft::AppendResponse { match_index, provisional, partial } => {
+            Wire::AppendResponse { match_index, provisional, partial }
         }
-        MessageBody::VoteResponse { granted } => PeerBody::VoteResponse { granted: *granted },
-        &MessageBody::AppendResponse { match_index, provisional, partial } => {
-            PeerBody::AppendResponse { match_index, provisional, partial }
+        &Raft::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
+            Wire::AppendReject { rejected_index, hint_index, hint_term, provisional }
         }
-        &MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-            PeerBody::AppendReject { rejected_index, hint_index, hint_term, provisional }
+        &Raft::Heartbeat { commit_index, round } => Wire::Heartbeat { commit_index, round },
+        &Raft::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
+            Wire::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
-        MessageBody::Heartbeat { commit_index, round } => {
-            PeerBody::Heartbeat { commit_index: *commit_index, round: *round }
+        Raft::ReadIndex { request } => Wire::ReadIndex { request: *request },
+        &Raft::ReadIndexResponse { request, index } => Wire::ReadIndexResponse { request, index },
+        Raft::TimeoutNow => Wire::TimeoutNow,
+        Raft::WhoLeads => Wire::WhoLeads,
+        Raft::Propose { request, kind, payload } => {
+            Wire::Propose { request: *request, kind: entry_kind_number(*kind), payload }
         }
-        &MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
-            PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
+        Raft::ProposeResponse { request, result } => {
+            Wire::ProposeResponse { request: *request, result: result.map_err(refusal_to_wire) }
         }
-        MessageBody::ReadIndex { request } => PeerBody::ReadIndex { request: *request },
-        MessageBody::ReadIndexResponse { request, index } => {
-            PeerBody::ReadIndexResponse { request: *request, index: *index }
-        }
-        MessageBody::TimeoutNow => PeerBody::TimeoutNow,
-        MessageBody::WhoLeads => PeerBody::WhoLeads,
-        MessageBody::Propose { request, kind, payload } => {
-            PeerBody::Propose { request: *request, kind: entry_kind_number(*kind), payload }
-        }
-        MessageBody::ProposeResponse { request, result } => {
-            PeerBody::ProposeResponse { request: *request, result: result.map_err(refusal_to_wire) }
-        }
-        &MessageBody::Survey { request } => PeerBody::Survey { request },
-        &MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } } => {
-            PeerBody::SurveyResponse { request, certain, blank, last }
+        &Raft::Survey { request } => Wire::Survey { request },
+        &Raft::SurveyResponse { request, standing: Standing { certain, blank, last } } => {
+            Wire::SurveyResponse { request, certain, blank, last_entry: last }
         }
     };
     batch.push(group, term, &body);
@@ -145,11 +139,11 @@ fn refusal_from_wire(refusal: PeerRefusal) -> Refusal {
 /// A peer's message, sorted by the part of the reactor that handles it.
 pub(crate) enum IncomingMessage<'a> {
     Raft(raft::Message),
-    SnapshotChunk(Chunk<'a>),
+    SnapshotChunk(SnapshotChunk<'a>),
     SnapshotAck(ChunkAck),
     GroupLocation(GroupLocation),
     /// A peer message that is passed to its handler unconverted, in the wire format.
-    Unconverted(PeerBody<'a>),
+    RawWireMessage(PeerBody<'a>),
 }
 
 /// Converts a peer's message; `None` if the message or one of its entries is of an unknown kind, or
@@ -159,69 +153,69 @@ pub(crate) fn from_wire(
     to: NodeId,
     message: PeerMessage<'_>,
 ) -> Option<IncomingMessage<'_>> {
+    use {MessageBody as Raft, PeerBody as Wire};
     let term = message.term;
     let body = match message.body {
-        PeerBody::SnapshotChunk { transfer, index, term, offset, last, data } => {
-            let chunk = Chunk { transfer, index, term, offset, is_last: last, data };
+        Wire::SnapshotChunk { transfer, index, term, offset, last, data } => {
+            let chunk =
+                SnapshotChunk { transfer_id: transfer, index, term, offset, is_last: last, data };
             return Some(IncomingMessage::SnapshotChunk(chunk));
         }
-        PeerBody::SnapshotAck { transfer, next_offset, failed } => {
-            return Some(IncomingMessage::SnapshotAck(ChunkAck { transfer, next_offset, failed }));
+        Wire::SnapshotAck { transfer, next_offset, failed } => {
+            return Some(IncomingMessage::SnapshotAck(ChunkAck {
+                transfer_id: transfer,
+                next_offset,
+                failed,
+            }));
         }
-        PeerBody::Whereabouts { committed, leader, configuration } => {
+        Wire::Whereabouts { committed, leader, configuration } => {
             let configuration = Configuration::decode(configuration).ok()?;
             let location = GroupLocation { committed, configuration, term, leader };
             return Some(IncomingMessage::GroupLocation(location));
         }
-        body @ (PeerBody::AdminRequest { .. }
-        | PeerBody::AdminReply { .. }
-        | PeerBody::State(_)
-        | PeerBody::Room(_)
-        | PeerBody::Users(_)
-        | PeerBody::PubSub(_)
-        | PeerBody::Map { .. }
-        | PeerBody::Movement { .. }) => return Some(IncomingMessage::Unconverted(body)),
-        PeerBody::Unknown { .. } => return None,
-        PeerBody::Append { previous_index, previous_term, commit_index, entries } => {
-            let entries = copy_entries(previous_index, entries)?;
-            MessageBody::Append { previous_index, previous_term, commit_index, entries }
+        body @ (Wire::AdminRequest { .. }
+        | Wire::AdminReply { .. }
+        | Wire::State(_)
+        | Wire::Room(_)
+        | Wire::Users(_)
+        | Wire::PubSub(_)
+        | Wire::Map { .. }
+        | Wire::Movement { .. }) => return Some(IncomingMessage::RawWireMessage(body)),
+        Wire::Unknown { .. } => return None,
+        Wire::Append { previous_index, previous_term, commit_index, entries } => {
+            let entries = copy_entries_from_frame(previous_index, entries)?;
+            Raft::Append { previous_index, previous_term, commit_index, entries }
         }
-        PeerBody::PreVote { last_index, last_term } => {
-            MessageBody::PreVote { last_index, last_term }
+        Wire::PreVote { last_index, last_term } => Raft::PreVote { last_index, last_term },
+        Wire::PreVoteResponse { granted } => Raft::PreVoteResponse { granted },
+        Wire::Vote { last_index, last_term, transfer } => {
+            Raft::Vote { last_index, last_term, transfer }
         }
-        PeerBody::PreVoteResponse { granted } => MessageBody::PreVoteResponse { granted },
-        PeerBody::Vote { last_index, last_term, transfer } => {
-            MessageBody::Vote { last_index, last_term, transfer }
+        Wire::VoteResponse { granted } => Raft::VoteResponse { granted },
+        Wire::AppendResponse { match_index, provisional, partial } => {
+            Raft::AppendResponse { match_index, provisional, partial }
         }
-        PeerBody::VoteResponse { granted } => MessageBody::VoteResponse { granted },
-        PeerBody::AppendResponse { match_index, provisional, partial } => {
-            MessageBody::AppendResponse { match_index, provisional, partial }
+        Wire::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
+            Raft::AppendReject { rejected_index, hint_index, hint_term, provisional }
         }
-        PeerBody::AppendReject { rejected_index, hint_index, hint_term, provisional } => {
-            MessageBody::AppendReject { rejected_index, hint_index, hint_term, provisional }
+        Wire::Heartbeat { commit_index, round } => Raft::Heartbeat { commit_index, round },
+        Wire::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
+            Raft::HeartbeatResponse { round, commit_index, promised, clock, provisional }
         }
-        PeerBody::Heartbeat { commit_index, round } => {
-            MessageBody::Heartbeat { commit_index, round }
-        }
-        PeerBody::HeartbeatResponse { round, commit_index, promised, clock, provisional } => {
-            MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional }
-        }
-        PeerBody::ReadIndex { request } => MessageBody::ReadIndex { request },
-        PeerBody::ReadIndexResponse { request, index } => {
-            MessageBody::ReadIndexResponse { request, index }
-        }
-        PeerBody::TimeoutNow => MessageBody::TimeoutNow,
-        PeerBody::WhoLeads => MessageBody::WhoLeads,
-        PeerBody::Propose { request, kind, payload } => {
+        Wire::ReadIndex { request } => Raft::ReadIndex { request },
+        Wire::ReadIndexResponse { request, index } => Raft::ReadIndexResponse { request, index },
+        Wire::TimeoutNow => Raft::TimeoutNow,
+        Wire::WhoLeads => Raft::WhoLeads,
+        Wire::Propose { request, kind, payload } => {
             let payload = Bytes::copy_of(payload);
-            MessageBody::Propose { request, kind: kind_from_number(kind)?, payload }
+            Raft::Propose { request, kind: entry_kind_from_number(kind)?, payload }
         }
-        PeerBody::ProposeResponse { request, result } => {
-            MessageBody::ProposeResponse { request, result: result.map_err(refusal_from_wire) }
+        Wire::ProposeResponse { request, result } => {
+            Raft::ProposeResponse { request, result: result.map_err(refusal_from_wire) }
         }
-        PeerBody::Survey { request } => MessageBody::Survey { request },
-        PeerBody::SurveyResponse { request, certain, blank, last } => {
-            MessageBody::SurveyResponse { request, standing: Standing { certain, blank, last } }
+        Wire::Survey { request } => Raft::Survey { request },
+        Wire::SurveyResponse { request, certain, blank, last_entry: last } => {
+            Raft::SurveyResponse { request, standing: Standing { certain, blank, last } }
         }
     };
     Some(IncomingMessage::Raft(raft::Message { from, to, term, body }))
@@ -229,13 +223,13 @@ pub(crate) fn from_wire(
 
 /// Copies an append's entries out of the frame. This is a follower's only copy: the log and the
 /// state machine share it.
-fn copy_entries(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entry>> {
+fn copy_entries_from_frame(previous_index: Index, view: Entries<'_>) -> Option<Vec<raft::Entry>> {
     let mut index = previous_index;
     let mut entries = Vec::with_capacity(view.len());
     for entry in view {
         index = Index(index.0.checked_add(1)?);
         let (term, timestamp) = (entry.term, WallTime(entry.timestamp));
-        let (kind, payload) = (kind_from_number(entry.kind)?, Bytes::copy_of(entry.payload));
+        let (kind, payload) = (entry_kind_from_number(entry.kind)?, Bytes::copy_of(entry.payload));
         entries.push(raft::Entry { term, index, timestamp, kind, payload });
     }
     Some(entries)
@@ -263,7 +257,7 @@ pub(crate) fn to_kv_command<'a>(operation: &wire_client::Operation<'a>) -> Optio
 }
 
 pub(crate) fn answer_to_wire(answer: &kv::Answer) -> wire_client::Answer {
-    let kv::Position { index, position } = answer.logged_at;
+    let kv::Position { index, within_entry: position } = answer.log_position;
     let status = status_to_wire(answer.status);
     wire_client::Answer { status, number: answer.number, index, position }
 }
@@ -295,7 +289,7 @@ mod tests {
     use super::*;
 
     /// Whether decoding accepts an append of one entry after index `previous`.
-    fn accepts_append_after(previous: u64) -> bool {
+    fn can_decode_append_after(previous: u64) -> bool {
         let (previous_index, term) = (Index(previous), Term(1));
         let head = AppendHead { previous_index, previous_term: term, commit_index: Index(0) };
         let entry = PeerEntry { term, timestamp: 0, kind: 0, payload: b"x" };
@@ -312,7 +306,7 @@ mod tests {
 
     #[test]
     fn an_append_whose_index_overflows_is_rejected() {
-        assert!(accepts_append_after(0) && accepts_append_after(u64::MAX - 1));
-        assert!(!accepts_append_after(u64::MAX));
+        assert!(can_decode_append_after(0) && can_decode_append_after(u64::MAX - 1));
+        assert!(!can_decode_append_after(u64::MAX));
     }
 }

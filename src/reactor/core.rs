@@ -13,10 +13,10 @@ use crate::messages::location::GroupLocation;
 use crate::peers::Peers;
 use crate::pubsub::broker::Broker;
 use crate::pubsub::routes::ClusterNodes;
-use crate::state::clients::Outbox;
+use crate::state::clients::ClientReplyOutbox;
 use crate::state::clients::batch_timer::BatchTimer;
-use crate::state::clients::read_copies::ReadCopies;
-use crate::state::clients::suspension::LongCommands;
+use crate::state::clients::read_copies::ReadBufferTracker;
+use crate::state::clients::suspension::LongCommandScheduler;
 use crate::state::directory::GroupDirectory;
 use crate::state::memory::{CoreMemory, MemoryUsage};
 use crate::state::snapshots::Snapshots;
@@ -37,68 +37,68 @@ pub(crate) struct Core {
     pub joined_existing_cluster: bool,
     /// The newest shard map known here. Its epoch never falls.
     pub map: Rc<ShardMap>,
-    /// A newer shard map whose write to disk is overdue. It is used only for moving slots.
-    pub overdue_map: Option<Rc<ShardMap>>,
+    /// A newer shard map that is taking too long to reach the disk. Until it does, only slot migration uses it.
+    pub overdue_shard_map: Option<Rc<ShardMap>>,
     /// The messages to send to other cores of this node at the end of the event-loop turn.
-    pub mesh_sends: Vec<CoreSend>,
+    pub cross_core_sends: Vec<CoreSend>,
     /// The bytes of slot migration messages that are queued until the end of the event-loop turn.
     pub inbox_bytes: usize,
     /// The memory used by all replicas: the sum of their `last_usage`.
     pub usage: MemoryUsage,
     /// Discarded state machines whose memory is not freed yet.
-    pub garbage: GarbageQueue,
-    /// When to free the next batch of discarded state machines in `garbage`.
-    reclaim_at: Option<Time>,
-    /// The last ID assigned to a snapshot, a transfer, a lane request or a replica instance.
+    pub states_to_free: GarbageQueue,
+    /// When to free the next batch of discarded state machines in `states_to_free`.
+    free_states_at: Option<Time>,
+    /// The last value of the counter that gives unique IDs to snapshots, transfers, requests to lanes, and replicas.
     last_unique_id: u64,
 
     // The remaining fields hold the state of the reactor's subsystems.
-    pub outbox: Outbox,
+    pub outbox: ClientReplyOutbox,
     pub batcher: BatchTimer,
     pub memory: CoreMemory,
-    pub long_commands: LongCommands,
-    pub read_copies: ReadCopies,
+    pub long_commands: LongCommandScheduler,
+    pub read_buffers: ReadBufferTracker,
     pub peers: Peers,
     pub persistence: Persistence,
     /// Detects stalls of the log's disk.
     pub disk_stall: DiskStall,
-    pub retention: LogRetention,
+    pub log_retention: LogRetention,
     pub snapshots: Snapshots,
     pub broker: Broker,
-    pub directory: GroupDirectory,
+    pub group_directory: GroupDirectory,
     /// How often the core has found that replicas differ.
-    pub divergences: u64,
+    pub replica_divergence_count: u64,
 }
 
 impl Core {
     pub(crate) fn new(config: ReactorConfig, persistence: Persistence) -> Self {
         let map = Rc::new(config.shard_map.clone());
-        let directory = GroupDirectory::new(&map);
-        let run_id = config.seed.rotate_left(32) ^ config.wall_offset;
+        let group_directory = GroupDirectory::new(&map);
+        let run_id = config.seed.rotate_left(32) ^ config.wall_clock_offset_us;
         Self {
             joined_existing_cluster: false,
-            broker: Broker::new(config.core, config.smp, run_id),
+            broker: Broker::new(config.core, config.core_count, run_id),
             memory: CoreMemory::new(&config),
             config,
             map,
-            overdue_map: None,
-            mesh_sends: Vec::new(),
+            overdue_shard_map: None,
+            cross_core_sends: Vec::new(),
             inbox_bytes: 0,
-            directory,
+            group_directory,
             persistence,
             disk_stall: DiskStall::default(),
             peers: Peers::default(),
-            outbox: Outbox::default(),
+            outbox: ClientReplyOutbox::default(),
             batcher: BatchTimer::default(),
-            long_commands: LongCommands::default(),
-            read_copies: ReadCopies::default(),
+            long_commands: LongCommandScheduler::default(),
+            read_buffers: ReadBufferTracker::default(),
             usage: MemoryUsage::default(),
-            retention: LogRetention::default(),
-            garbage: GarbageQueue::default(),
-            reclaim_at: None,
+            log_retention: LogRetention::default(),
+            states_to_free: GarbageQueue::default(),
+            free_states_at: None,
             last_unique_id: 0,
             snapshots: Snapshots::default(),
-            divergences: 0,
+            replica_divergence_count: 0,
         }
     }
 
@@ -108,7 +108,7 @@ impl Core {
     }
 
     pub(crate) fn known_leader(&self, group: GroupId) -> Option<NodeId> {
-        self.directory.find(group).map(|known| known.leader)
+        self.group_directory.find(group).map(|known| known.leader)
     }
 
     /// Returns a node's incarnation (data directory ID) at the last contact, or this node's own.
@@ -131,51 +131,55 @@ impl Core {
     /// Returns the earliest timer of batched requests, the log, snapshots and memory reclamation.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let deadlines = [
-            self.batcher.release_at(),
+            self.batcher.hold_requests_until(),
             self.persistence.deadline(),
             self.disk_stall.deadline(),
             self.snapshots.deadline(),
-            self.reclaim_at,
-            self.read_copies.sweep_at,
+            self.free_states_at,
+            self.read_buffers.next_expiry_check_at,
         ];
         deadlines.into_iter().flatten().min()
     }
 
     /// Frees the memory of discarded state machines, up to the limit for one event-loop turn.
     pub(crate) fn reclaim_memory(&mut self, now: Time) {
-        self.snapshots.free_ended_transfers(&mut self.garbage);
-        if !self.garbage.is_empty() && self.reclaim_at.is_none_or(|at| at <= now) {
-            let more = self.garbage.free(KEYS_FREED_PER_TURN);
-            let held = !self.garbage.is_empty();
-            self.reclaim_at =
+        self.snapshots.free_ended_transfers(&mut self.states_to_free);
+        if !self.states_to_free.is_empty() && self.free_states_at.is_none_or(|at| at <= now) {
+            let more = self.states_to_free.free_some_keys(KEYS_FREED_PER_TURN);
+            let held = !self.states_to_free.is_empty();
+            self.free_states_at =
                 held.then_some(if more { Time(0) } else { now + RECLAIM_RETRY_DELAY });
         }
     }
 
     /// Returns the shard map that drives slot migration.
-    pub(crate) fn migration_map(&self) -> &Rc<ShardMap> {
-        self.overdue_map.as_ref().unwrap_or(&self.map)
+    pub(crate) fn shard_map_for_migration(&self) -> &Rc<ShardMap> {
+        self.overdue_shard_map.as_ref().unwrap_or(&self.map)
     }
 
     /// The cluster version that this core knows to be in force.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
-        self.peers.versions.in_force
+        self.peers.cluster_versions.in_force
     }
 
     /// Returns the cluster version to which the groups led by this core should be upgraded.
     pub(crate) fn target_cluster_version(&self) -> ClusterVersion {
-        self.cluster_version().min(self.peers.versions.newest)
+        self.cluster_version().min(self.peers.cluster_versions.newest)
+    }
+
+    pub(crate) fn send_to_core(&mut self, to: CoreId, message: CoreMessage) {
+        self.cross_core_sends.push(CoreSend { to, message });
     }
 
     pub(crate) fn broadcast_to_cores(&mut self, message: impl Fn() -> CoreMessage) {
-        let others = (0..self.config.smp).map(CoreId).filter(|to| *to != self.config.core);
-        self.mesh_sends.extend(others.map(|to| CoreSend { to, message: message() }));
+        let others = (0..self.config.core_count).map(CoreId).filter(|to| *to != self.config.core);
+        self.cross_core_sends.extend(others.map(|to| CoreSend { to, message: message() }));
     }
 
-    /// Asks all monitored nodes for a group's members and leader, by sending them this core's view. A node with a newer
-    /// view replies.
+    /// Finds a group's current members and leader: sends what this core knows to all nodes that it monitors, and any
+    /// node with newer information replies.
     pub(crate) fn query_location(&mut self, group: GroupId) {
-        let Some(known) = self.directory.find(group).cloned() else { return };
+        let Some(known) = self.group_directory.find(group).cloned() else { return };
         for node in self.peers.broadcast_targets() {
             self.send_location(node, group, &known);
         }
@@ -189,33 +193,33 @@ impl Core {
     }
 
     /// Returns the nodes that host group 0 or are assigned to it by the map, possibly with duplicates.
-    pub(crate) fn meta_nodes(&self) -> impl Iterator<Item = NodeId> {
-        let known = self.directory.find(META).into_iter();
+    pub(crate) fn shard_master_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let known = self.group_directory.find(META).into_iter();
         let placed = self.map.meta.members.iter().copied();
         placed.chain(known.flat_map(|known| known.configuration.members()))
     }
 
-    pub(crate) fn broker_and_nodes(&mut self) -> (&mut Broker, ClusterNodes<'_>) {
+    pub(crate) fn pubsub_broker_and_nodes(&mut self) -> (&mut Broker, ClusterNodes<'_>) {
         let Self { broker, config, map, peers, .. } = self;
-        (broker, ClusterNodes { local_node: config.node, map, peers })
+        (broker, ClusterNodes { local_node: config.node, shard_map: map, peers })
     }
 
     /// Returns the total size of the node's state machines, using the last reported values for other cores.
     pub(crate) const fn node_usage(&self) -> u64 {
-        self.usage.state + self.memory.share.other_cores_usage().state_bytes
+        self.usage.state_bytes + self.memory.share.other_cores_usage().state_bytes
     }
 
-    pub(crate) const fn other_cores_received_bytes(&self) -> u64 {
-        self.memory.share.other_cores_usage().incoming_snapshots
+    pub(crate) const fn other_cores_snapshot_bytes(&self) -> u64 {
+        self.memory.share.other_cores_usage().incoming_snapshot_bytes
     }
 
-    /// Returns the limit on the total bytes of the node's states, received snapshots and copy-on-write images. Images
-    /// get a minimum budget even beyond the limit.
+    /// Returns the limit on the combined memory of the node's state machines, received snapshots and copy-on-write
+    /// snapshots. The last kind always gets a minimum budget, even if that exceeds the limit.
     pub(crate) const fn memory_footprint_max(&self) -> u64 {
         self.config.memory_max.saturating_add(self.config.memory_max / 5 * MEMORY_OVERSHOOT_FIFTHS)
     }
 }
 
-/// By how many fifths states, received snapshots and copy-on-write images may exceed the node's memory limit. The
-/// remainder, up to twice the limit, is for entries, buffers, journals and the allocator.
+/// How far the replicas' data, received snapshots and copy-on-write copies may exceed the node's memory limit, in
+/// fifths of it. The rest, up to twice the limit, is for log entries, buffers, undo journals and the allocator.
 const MEMORY_OVERSHOOT_FIFTHS: u64 = 2;

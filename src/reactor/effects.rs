@@ -26,15 +26,15 @@ pub struct Effects {
     /// The log writes: usually one batch, preceded by the segment header if the batch starts a new segment.
     pub log_writes: Vec<LogWrite>,
     /// The ranges of log segments to read back.
-    pub log_reads: Vec<LogRead>,
+    pub log_read_requests: Vec<LogRead>,
     /// Set if unapplied entries that were verified at startup can no longer be read. The process must exit: the next
     /// startup detects the damage and repairs it from peers.
     pub log_unreadable: Option<sunstar_wal::LogError>,
     /// Segment files to create.
-    pub prepare_segments: Vec<PrepareSegment>,
-    /// A segment being created that the log waits for. Zeroing it may stop early, provided that all
-    /// its blocks are allocated. The first writes to those blocks then cost more.
-    pub urgent_segment: Option<SegmentId>,
+    pub segments_to_create: Vec<CreateSegment>,
+    /// A new segment file that the log is already waiting for. To finish sooner, the driver may stop filling it with
+    /// zeros once all its blocks are allocated. The first writes to the unzeroed blocks are then slower.
+    pub segment_awaited_by_log: Option<SegmentId>,
     /// Surplus segment files to remove when there is time. Nothing waits for their removal, and one
     /// that is still there after a crash does no harm.
     pub segment_removals: Vec<SegmentId>,
@@ -45,7 +45,7 @@ pub struct Effects {
     /// Replies to clients: one buffer per connection, with any number of whole frames.
     pub replies: Vec<Reply>,
     /// Replies to the connections of this core's Redis gateway, one entry per connection.
-    pub local_replies: Vec<LocalReplies>,
+    pub gateway_replies: Vec<RepliesForGateway>,
     /// Connections to close, after their reply if any.
     pub connections_to_close: Vec<CloseConnection>,
     /// Chunks of snapshots to write.
@@ -53,21 +53,21 @@ pub struct Effects {
     /// Answers to administrators.
     pub admin_answers: Vec<AdminAnswer>,
     /// The tickets of admin changes that get no answer because the leader was lost. The changes may have begun.
-    pub admin_unanswered: Vec<u64>,
+    pub unanswered_admin_tickets: Vec<u64>,
     /// The shard map to persist in place of the last one. Only the newest pending write matters. Core 0 only.
-    pub map_write: Option<MapWrite>,
+    pub shard_map_write: Option<ShardMapWrite>,
     /// The newly adopted shard map. Nodes may have been added or removed, or have changed their addresses.
     pub map_adopted: Option<Rc<ShardMap>>,
     /// The users by which clients are authenticated from now on, and how current that table is.
     pub user_table: Option<(UserTable, Freshness)>,
-    /// The user table to persist, like `map_write`. `Input::UsersWritten` reports completion.
-    pub users_write: Option<UserTable>,
-    /// The new set of nodes that are monitored only while this core sends to them (`Input::LimitFullMesh`).
-    pub unwatched_nodes: Option<BTreeSet<NodeId>>,
+    /// The user table to persist, like `shard_map_write`. `Input::UsersWritten` reports completion.
+    pub user_table_write: Option<UserTable>,
+    /// If changed: the nodes whose liveness is checked only while this core has messages for them (`Input::SetFullMeshNodeLimit`).
+    pub unmonitored_nodes: Option<BTreeSet<NodeId>>,
     /// The groups that left this node, whose complete and partial snapshot files must be removed durably.
     /// `Input::SnapshotsRemoved` reports completion.
     pub snapshot_removals: Vec<GroupId>,
-    /// Client cache invalidations, to be delivered in order after the replies (`Input::TrackChanges`).
+    /// Client cache invalidations, to be delivered in order after the replies (`Input::TrackKeyChanges`).
     pub invalidations: Vec<Change>,
     /// Pub/Sub messages for this core's Redis gateway, in order. A core without one answers with
     /// `ToGateway::empty_response`.
@@ -78,24 +78,24 @@ impl Effects {
     /// Whether there is nothing to perform.
     pub fn is_empty(&self) -> bool {
         self.log_writes.is_empty()
-            && self.log_reads.is_empty()
+            && self.log_read_requests.is_empty()
             && self.log_unreadable.is_none()
-            && self.prepare_segments.is_empty()
-            && self.urgent_segment.is_none()
+            && self.segments_to_create.is_empty()
+            && self.segment_awaited_by_log.is_none()
             && self.segment_removals.is_empty()
             && self.peer_sends.is_empty()
             && self.core_sends.is_empty()
             && self.replies.is_empty()
-            && self.local_replies.is_empty()
+            && self.gateway_replies.is_empty()
             && self.connections_to_close.is_empty()
             && self.snapshot_writes.is_empty()
             && self.admin_answers.is_empty()
-            && self.admin_unanswered.is_empty()
-            && self.map_write.is_none()
+            && self.unanswered_admin_tickets.is_empty()
+            && self.shard_map_write.is_none()
             && self.map_adopted.is_none()
             && self.user_table.is_none()
-            && self.users_write.is_none()
-            && self.unwatched_nodes.is_none()
+            && self.user_table_write.is_none()
+            && self.unmonitored_nodes.is_none()
             && self.snapshot_removals.is_empty()
             && self.invalidations.is_empty()
             && self.pubsub.is_empty()
@@ -128,11 +128,11 @@ pub struct LogRead {
     pub length: usize,
 }
 
-/// A shard map to store. `Input::MapWritten` follows once it is durable and has replaced the one
+/// A shard map to store. `Input::ShardMapWritten` follows once it is durable and has replaced the one
 /// before.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MapWrite {
-    /// The map's epoch, which is returned in `Input::MapWritten`.
+pub struct ShardMapWrite {
+    /// The map's epoch, which is returned in `Input::ShardMapWritten`.
     pub epoch: u64,
     /// The encoded map.
     pub bytes: Vec<u8>,
@@ -140,7 +140,7 @@ pub struct MapWrite {
 
 /// Create a segment file at its full length with every block written (zeros), durably, directory entry included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PrepareSegment {
+pub struct CreateSegment {
     /// The segment to create.
     pub segment: SegmentId,
 }
@@ -186,7 +186,7 @@ pub enum CoreMessage {
         connection: ConnectionId,
     },
     /// The replies to forwarded requests of a gateway's connection.
-    LocalReplies(LocalReplies),
+    RepliesForGateway(RepliesForGateway),
     /// An announcement of a group's members and leader.
     GroupLocation {
         /// The group that the announcement describes.
@@ -200,29 +200,29 @@ pub enum CoreMessage {
         bytes: Vec<u8>,
     },
     /// From core 0: a newer shard map whose write to disk is overdue.
-    MapOverdue {
+    ShardMapWriteOverdue {
         /// The map, encoded as in `schema/map.fbs`.
         bytes: Vec<u8>,
     },
     /// A message about the node's memory.
     MemoryControl(Box<MemoryMessage>),
     /// A message about the user table.
-    UserSync(Box<UsersUpdate>),
+    UsersUpdate(Box<UsersUpdate>),
     /// A packet from one Pub/Sub broker to another.
     PubSub(Box<Packet>),
     /// A newer cluster version is in force.
     VersionInForce {
         /// The cluster version that is now active.
-        version: ClusterVersion,
+        cluster_version: ClusterVersion,
     },
-    /// A cluster version is in force, and the sender has confirmed it rather than only read it from snapshots.
+    /// The sending core has confirmed that this cluster version is active, rather than just finding it in a snapshot.
     VersionConfirmed {
         /// The cluster version that is now active.
-        version: ClusterVersion,
+        cluster_version: ClusterVersion,
     },
-    /// A message between a lane and the replica that has its group's state machine.
+    /// A message between one of a multi-leader group's Raft logs (`lane`) and the core that applies all of those logs.
     LaneTraffic {
-        /// The lane that sends or receives the message.
+        /// The ID of the multi-leader group's Raft log (lane) that sends or receives the message.
         lane: GroupId,
         /// The message from or to the lane.
         body: Box<LaneMessage>,
@@ -247,7 +247,7 @@ pub struct Reply {
 
 /// Replies for a local connection (`wire::client::is_local`).
 #[derive(Debug)]
-pub struct LocalReplies {
+pub struct RepliesForGateway {
     /// The gateway's connection.
     pub connection: ConnectionId,
     /// The replies, in order.
@@ -278,7 +278,8 @@ pub struct SnapshotWrite {
     /// The chunk's data, of any length.
     pub bytes: Vec<u8>,
     /// Whether this is the last chunk. If so, the driver syncs and renames the file, syncs the directory, and removes
-    /// the group's other snapshots. Any with a higher index is damaged, and would hide this one at the next start.
+    /// the group's other snapshots. A newer one can only be a damaged one, which the next start would try to load
+    /// instead.
     pub last: bool,
 }
 
@@ -297,5 +298,5 @@ pub enum AdminOutcome {
     /// The result of a request to a group.
     Group(GroupAnswer),
     /// The result of a request to the shard master.
-    Placement(PlacementAnswer),
+    ShardMaster(PlacementAnswer),
 }

@@ -42,7 +42,7 @@ pub enum Input<'a> {
         message: CoreMessage,
     },
     /// A client's frame was not forwarded to its group's core, because that core's queue is full.
-    NotForwarded {
+    FrameForwardingFailed {
         /// The client connection that sent the frame.
         connection: ConnectionId,
         /// The client frame that could not be forwarded.
@@ -55,31 +55,31 @@ pub enum Input<'a> {
     },
     /// A read of the log is done. Reads may be done in any order.
     LogReadDone {
-        /// The read, as given in `LogRead`.
+        /// The ID of the `LogRead` request that has completed.
         id: u64,
         /// The bytes read; empty if the read failed.
         bytes: &'a [u8],
     },
     /// A segment file exists at its full length, with every block zeroed, or only allocated if it was urgent.
     SegmentReady {
-        /// The segment, as given in `PrepareSegment`.
+        /// The segment, as given in `CreateSegment`.
         segment: SegmentId,
     },
     /// A segment could not be prepared, because the disk is full. The reactor asks for it again
     /// later, and refuses clients' writes once no spare is left.
-    SegmentFailed {
-        /// The segment, as given in `PrepareSegment`.
+    SegmentCreationFailed {
+        /// The segment, as given in `CreateSegment`.
         segment: SegmentId,
     },
     /// A snapshot chunk was written. After the last chunk, the file is durable under its final name, and the group's
     /// older snapshots are removed.
     SnapshotWritten {
-        /// The snapshot, as given in `SnapshotWrite`.
+        /// The ID of the snapshot being written, from its `SnapshotWrite` request.
         snapshot: u64,
     },
     /// A snapshot chunk could not be written because the disk is full. The partial file was removed.
     SnapshotFailed {
-        /// The snapshot, as given in `SnapshotWrite`.
+        /// The ID of the snapshot that could not be written, from its `SnapshotWrite` request.
         snapshot: u64,
     },
     /// The snapshot files of a group that left are gone (`Effects::snapshot_removals`).
@@ -112,16 +112,16 @@ pub enum Input<'a> {
     },
     /// The user table loaded from disk. Every core must receive it before any message from another node.
     UsersLoaded {
-        /// The table, as last written for `Effects::users_write`.
+        /// The table of ACL users that was last written to disk for `Effects::user_table_write`.
         table: &'a UserTable,
     },
-    /// A user table is durable (`Effects::users_write`). On core 0 only.
+    /// A user table is durable (`Effects::user_table_write`). On core 0 only.
     UsersWritten {
         /// The version of the user table that is now durable.
         version: u64,
     },
-    /// The shard map of an epoch is durable (`Effects::map_write`). On core 0 only.
-    MapWritten {
+    /// The shard map of an epoch is durable (`Effects::shard_map_write`). On core 0 only.
+    ShardMapWritten {
         /// The map's epoch.
         epoch: u64,
     },
@@ -138,11 +138,11 @@ pub enum Input<'a> {
         node: NodeId,
         /// The node's incarnation: the ID of its data directory.
         incarnation: Incarnation,
-        /// Whether no earlier incarnation of the node is known. Otherwise its responses count only in groups whose
-        /// configuration names this incarnation.
-        is_first: bool,
+        /// Whether this is the node's first known data directory (incarnation). If not, it may have lost data, so its
+        /// Raft responses count only in groups whose configuration names the new incarnation.
+        is_first_incarnation: bool,
         /// How many cores the node runs: its group `g` lives on core `g mod smp`.
-        smp: u16,
+        core_count: u16,
     },
     /// The failure detector lost another node.
     NodeDown {
@@ -159,12 +159,12 @@ pub enum Input<'a> {
     HandOverLeadership,
     /// Turns invalidations (`Effects::invalidations`) on or off, for clients of this node that cache values. Repeating
     /// the input reports each group's tracking status again.
-    TrackChanges {
+    TrackKeyChanges {
         /// Whether to report changed keys, for client-side caching.
         enabled: bool,
     },
-    /// This node's Redis clients are paused. The groups led here remove no keys, except to make
-    /// room for other nodes' writes.
+    /// `CLIENT PAUSE` is in effect on this node. The groups that it leads stop expiring and evicting keys, except to
+    /// free memory for writes that come through other nodes.
     ClientsPaused {
         /// When the `CLIENT PAUSE` ends. Replaces any earlier end time.
         until: Time,
@@ -184,19 +184,19 @@ pub enum Input<'a> {
     },
     /// If this node bootstraps the shard master, the new cluster concentrates its slots in few groups. Must be sent
     /// before the first event-loop turn.
-    ConcentrateSlotsAtBootstrap,
-    /// If this node bootstraps the shard master, the new cluster automatically replaces nodes that stay down.
-    SuperviseAtFirstStart {
+    GatherSlotsAtBootstrap,
+    /// Turns on automatic replacement of nodes that stay down, in case this node initializes a new cluster.
+    SuperviseAtBootstrap {
         /// Whether the cluster also rebalances data and load.
         auto_balance: bool,
     },
-    /// Above this cluster size, nodes that share no group stop monitoring each other (`Effects::unwatched_nodes`).
+    /// Above this cluster size, nodes that share no group stop monitoring each other (`Effects::unmonitored_nodes`).
     /// There is no limit by default. If any node sets one, the nodes that host group 0 must too.
-    LimitFullMesh {
+    SetFullMeshNodeLimit {
         /// The largest cluster in which every node monitors all others.
         nodes_max: usize,
     },
-    /// The wall clock was set, or has drifted from the monotonic clock. `ReactorConfig::wall_offset` is now outdated.
+    /// The wall clock was set, or has drifted from the monotonic clock. `ReactorConfig::wall_clock_offset_us` is now outdated.
     WallClockChanged {
         /// What to add to `Time` to get the wall clock from now on, µs.
         offset: u64,

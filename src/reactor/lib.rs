@@ -78,8 +78,8 @@ pub use config::{ReactorConfig, RecoverError};
 /// Encoding and decoding of shard maps, and of the shard master's commands and answers.
 pub use convert::map as map_bytes;
 pub use effects::{
-    AdminAnswer, AdminOutcome, CloseConnection, CoreMessage, CoreSend, Effects, LocalReplies,
-    LogRead, LogWrite, MapWrite, PeerSend, PrepareSegment, Reply, SnapshotWrite,
+    AdminAnswer, AdminOutcome, CloseConnection, CoreMessage, CoreSend, CreateSegment, Effects,
+    LogRead, LogWrite, PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite,
 };
 pub use input::Input;
 pub use messages::admin::{
@@ -96,11 +96,11 @@ pub use messages::users::UsersUpdate;
 pub use planted::PLANTED_BUGS;
 pub use recovery::Recovered;
 pub use recovery::lost_quorum::{OfflineCore, SurvivingReplica, VoterOverride};
-pub use recovery::summaries::payload_budget;
+pub use recovery::summaries::payload_memory_budget;
 pub use state::catching_up::ReplayProgress;
 pub use state::clients::locality::SlotLocalityStats;
-pub use state::current_entry::CurrentEntry;
-pub use state::skipping::{CommandId, NotACommandId};
+pub use state::current_entry::EntryBeingApplied;
+pub use state::skipping::{LoggedCommandId, ParseCommandIdError};
 pub use state::snapshots::stream::{LoadedSnapshot, SnapshotLoader};
 pub use status::readiness::needed_replicas;
 pub use status::usage::{CoreUsage, KeyUsage, SlotUsage};

@@ -17,11 +17,11 @@ sunstar_base::planted_bugs! {
     QuarantinedServes,
     /// A damaged snapshot is treated as if no snapshot existed.
     LostSnapshotIgnored,
-    /// Responses from an old incarnation of a replaced member are counted.
+    /// Responses count even if a member sends them from a data directory (incarnation) that has been replaced.
     AnyIncarnationCounts,
     /// A replica with a blank disk wrongly assumes that it never voted.
     BlankDiskVotes,
-    /// A follower ignores that its leader remembers more acknowledgements than its disk has.
+    /// A follower ignores the leader's evidence that its disk has lost entries that it once acknowledged.
     RollbackUnnoticed,
     /// A client whose entry was overwritten by another leader's gets the result of that other entry.
     SettledByIndex,
@@ -33,11 +33,11 @@ sunstar_base::planted_bugs! {
     MapUnkept,
     /// A change of users is answered before a majority of every group has stored it.
     UsersAnsweredEarly,
-    /// A node that reaches no majority trusts its user table.
+    /// A node cut off from the majority keeps using its ACL users, although they may be outdated.
     UsersTrustedAlone,
     /// A node reports that it is not ready while a group without slots lacks a leader.
     IdleGroupBlocksReadiness,
-    /// A new leader takes log time from its own wall clock.
+    /// A new leader timestamps entries from its own wall clock, instead of continuing the group's clock.
     StampsWallClock,
     /// After all members were down, the clock for entry timestamps is simply set to the wall clock.
     OutageSetsClock,
@@ -51,25 +51,25 @@ sunstar_base::planted_bugs! {
     NothingPassedOn,
     /// Two leaders of a multi-leader group both keep leading their logs, although they cannot reach each other.
     LanesStayApart,
-    /// A frozen slot is fetched only while its new owner has free memory.
+    /// A new owner that is out of memory stops fetching a slot, even if the old owner has already stopped serving it.
     FrozenAwaitsMemory,
-    /// Slots are asked for, and so frozen, although the new owner's disks are full.
+    /// A destination group with full disks still requests migrating slots, so their source stops serving them.
     FreezesForFullDisk,
-    /// A group that is out of memory or disk rejects writes to slots that it has not imported yet, without a redirect.
+    /// A slot's new owner, when out of memory or disk, rejects writes that it should redirect to the old owner.
     FullOwnerHidesSlots,
-    /// Groups request every shard map epoch in turn, although the shard master discards old ones.
+    /// A lagging group asks for each missed shard map in turn instead of the newest, although old maps are discarded.
     EpochsOneByOne,
     /// A slot is requested only from its previous owner in the map; other holders do not offer it.
     NothingOffered,
     /// A slot stays frozen although the destination group has refused it.
     NeverThaws,
-    /// A destination group that has since moved a slot on claims that it never received the slot.
+    /// A group that received a slot, and then migrated it to another group, claims that it never received the slot.
     PassedOnIsRefused,
-    /// A group that is assigned a slot again imports a stale frozen copy of it, which it had refused earlier.
+    /// A group refuses a migrating slot, is later assigned it again, and then imports the outdated first copy.
     RefusedIsTaken,
     /// After a forced recovery from a lost quorum, groups serve the slots that their surviving replicas last knew of.
     RecoveryKeepsOwners,
-    /// A quarantined replica with the newest log neither becomes leader nor lets another replica be elected.
+    /// Bug: a diverged replica that has the newest log neither becomes leader nor lets another replica be elected.
     QuarantinedWithholdsLog,
     /// A node promises the same memory to each of its groups.
     RoomPromisedTwice,
@@ -77,15 +77,15 @@ sunstar_base::planted_bugs! {
     ImagesOutgrowRoom,
     /// With full memory, a delete is refused with the writes that share its frame.
     FullMemoryRefusesFrames,
-    /// A lane's log drops entries that the state has applied, even if no snapshot covers them.
+    /// A multi-leader group's Raft log discards entries once they are applied, before a snapshot includes them.
     LaneForgetsTooSoon,
     /// A replica applies entries without commands at its own wall clock, not at the leader's
     /// timestamp.
     OwnTime,
     /// Keys expire by the replica's local clock instead of by log time.
     ExpiresByOwnClock,
-    /// Each entry removes only some hundred due keys, and no extra entry is proposed for the rest.
+    /// Each log entry removes only a few hundred expired keys, and no extra entry is proposed to remove the rest.
     DueKeysPileUp,
-    /// Reads delayed for the batching tick get no read-index round until another event wakes their group.
+    /// Reads that were held back for batching do not request a read index until another event wakes their group.
     BeatForgetsReads,
 }

@@ -4,7 +4,7 @@ use sunstar_base::{SessionOwner, WallTime};
 use sunstar_wire::resp::Writer;
 
 use crate::access::AccessControl;
-use crate::blocking::{PUSH_BACK_TIMEOUT, PopDelivery};
+use crate::blocking::{PUSH_BACK_TIMEOUT, PoppedElementDelivery};
 use crate::connection::Connection;
 use crate::context::{Context, CoreQuery, CoreReply};
 use crate::node::{Parameter, Settings, TopologyView};
@@ -21,7 +21,7 @@ use crate::tracking::{InvalidationBarriers, KeyTracker};
 /// Call order:
 /// - **Events**: `on_connect`, `on_input`, `input_ended`, `set_unsent_bytes`, `on_reply_written`, `on_close` for
 ///   clients; `on_native_*` for the connections that the gateway asked for; `on_message` for the node's other cores;
-///   `tick`; `begin_turn`; `update_view` when the view of the cluster changed; `on_keys_changed` after the replies of a
+///   `tick`; `begin_turn`; `update_topology` when the view of the cluster changed; `on_keys_changed` after the replies of a
 ///   reactor turn, and `end_turn` after every core has done so.
 /// - **Outputs**, after any of these: `poll` until `None`. Then wait for events, until `deadline` at most.
 #[derive(Debug)]
@@ -33,8 +33,8 @@ pub struct Gateway {
     pub(crate) monitors: Monitors,
     pub(crate) sentinel: Sentinel,
     pub(crate) tracker: KeyTracker,
-    pub(crate) tracking_barriers: InvalidationBarriers,
-    pub(crate) pops: PopDelivery,
+    pub(crate) invalidation_barriers: InvalidationBarriers,
+    pub(crate) pop_delivery: PoppedElementDelivery,
     pub(crate) router: Router,
     pub(crate) pubsub: PubSub,
 }
@@ -43,14 +43,16 @@ impl Gateway {
     /// A gateway without connections.
     pub fn new(settings: Settings, view: TopologyView) -> Self {
         let mut cx = Context::new(settings, view);
+        let Settings { core, wall_clock_offset_us, started_at, .. } = cx.settings;
+        let started = WallTime(wall_clock_offset_us.saturating_add(started_at.0));
         cx.calls.client.set_owner(SessionOwner {
-            node: cx.view.node,
-            core: cx.settings.core.into(),
-            started: WallTime(cx.settings.wall_offset.saturating_add(cx.settings.started_at.0)),
+            node: cx.topology.node,
+            core: core.into(),
+            started,
         });
         cx.calls.client.linger_for(PUSH_BACK_TIMEOUT);
         let keepalive_seconds = cx.settings.keepalive_seconds.into();
-        cx.stats.parameters.set_initial(Parameter::KeepaliveSeconds, keepalive_seconds);
+        cx.stats.node_parameters.set_initial(Parameter::KeepaliveSeconds, keepalive_seconds);
         Self {
             router: Router::new(&cx),
             cx,
@@ -60,8 +62,8 @@ impl Gateway {
             monitors: Monitors::default(),
             sentinel: Sentinel::default(),
             tracker: KeyTracker::default(),
-            tracking_barriers: InvalidationBarriers::default(),
-            pops: PopDelivery::default(),
+            invalidation_barriers: InvalidationBarriers::default(),
+            pop_delivery: PoppedElementDelivery::default(),
             pubsub: PubSub::default(),
         }
     }
@@ -73,7 +75,8 @@ impl Gateway {
         query: CoreQuery,
         compose: impl FnOnce(&Context, Vec<CoreReply>, &mut Writer<'_>) + 'static,
     ) -> Verdict {
-        self.broadcasts.enqueue(state.begin_exclusive(self.cx.now), query, Box::new(compose));
+        let reply = state.begin_exclusive_command(self.cx.now);
+        self.broadcasts.enqueue(reply, query, Box::new(compose));
         Verdict::InFlight
     }
 
@@ -83,13 +86,13 @@ impl Gateway {
     }
 
     /// Starts a multi-step command. `start` submits its first steps.
-    pub(crate) fn begin_multi_step(
+    pub(crate) fn begin_multi_step_command(
         &mut self,
         state: &mut Connection,
         mode: AccessMode,
         job: impl MultiStepJob + 'static,
         start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        self.router.begin_multi_step(&mut self.cx, state, mode, job, start)
+        self.router.begin_multi_step_command(&mut self.cx, state, mode, job, start)
     }
 }

@@ -70,7 +70,7 @@ mod transport;
 pub use access::{FrameDecision, NativeClient, acl_lookup};
 pub use commands::{invalid_settings, validate_setting};
 pub use connection::{READ_AHEAD_MAX, UNREAD_MAX};
-pub use context::{DropReason, Loading, Message, Output};
+pub use context::{DropReason, LoadingProgress, Message, Output};
 pub use gateway::Gateway;
 pub use node::{NodeStats, NodeView, Settings, TopologyView};
 pub use planted::PLANTED_BUGS;

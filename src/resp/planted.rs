@@ -15,11 +15,11 @@ sunstar_base::planted_bugs! {
     ReadsNotCompared,
     /// Pipelined commands that need key locks are sent whether or not the locks were granted.
     ClaimsIgnored,
-    /// A pipeline's lock-free reads are accepted even if their keys changed too recently for them to stay ordered.
+    /// A pipeline's lock-free read is accepted although its key may have changed since it was sent, breaking order.
     AgesIgnored,
     /// Clients that share a commit get each other's replies.
     MergedRepliesSwapped,
-    /// The primary slot of a shared commit is in a group that some of its clients do not need.
+    /// A commit batched for several clients is decided in a group that some of their transactions do not use.
     PrimaryOfStranger,
     /// The gateway waits forever for the next pipeline of a client that usually sends it at once.
     RegularAwaitedForEver,

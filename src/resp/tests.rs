@@ -40,14 +40,14 @@ struct Harness {
     /// The bytes sent to each client that the test has not read yet.
     sent: BTreeMap<ConnectionId, Vec<u8>>,
     closed: Vec<ConnectionId>,
-    paused: Vec<ConnectionId>,
+    paused_connections: Vec<ConnectionId>,
     /// The number of unread bytes of each client that has stopped reading.
     unread_bytes: BTreeMap<ConnectionId, usize>,
     /// Messages for the gateways of other cores.
     core_messages: Vec<(u16, Message)>,
     /// Whether frames to the cluster are held back.
     is_partitioned: bool,
-    held_frames: Vec<(ConnectionId, Vec<u8>)>,
+    undelivered_frames: Vec<(ConnectionId, Vec<u8>)>,
 }
 
 fn test_view(leader: impl Fn(u32) -> Option<u64>) -> TopologyView {
@@ -59,7 +59,8 @@ fn test_view(leader: impl Fn(u32) -> Option<u64>) -> TopologyView {
     let map = ShardMap::initial((1..=3).map(info).collect(), 3).expect("three nodes");
     let node = |id: u64| {
         let resp_address = Some(format!("h{id}:637{id}"));
-        NodeView { plain_address: resp_address.clone(), resp_address, is_up: true, since: Time(0) }
+        let plain_address = resp_address.clone();
+        NodeView { plain_address, resp_address, is_up: true, up_changed_at: Time(0) }
     };
     TopologyView {
         cluster: ClusterId(7),
@@ -72,7 +73,7 @@ fn test_view(leader: impl Fn(u32) -> Option<u64>) -> TopologyView {
 }
 
 /// Returns a view in which node `n` leads group `n`.
-fn one_leader_per_node_view() -> TopologyView {
+fn view_with_a_leader_per_node() -> TopologyView {
     test_view(|group| Some(group.into()))
 }
 
@@ -89,18 +90,18 @@ impl Harness {
         Self::for_core(0, 1, faults)
     }
 
-    fn for_core(core: u16, smp: u16, faults: Faults) -> Self {
+    fn for_core(core: u16, core_count: u16, faults: Faults) -> Self {
         let addresses = ["127.0.0.1:5000", "0.0.0.0:6380"];
         let settings = Settings {
             core,
-            smp,
+            core_count,
             client_address: "node-1".to_owned(),
             listeners: addresses.map(|address| address.parse().expect("valid")).to_vec(),
-            proxies: false,
+            proxies_commands: false,
             command_timeout: Micros::from_secs(5),
             seed: 1,
             started_at: Time(0),
-            wall_offset: 1_000_000,
+            wall_clock_offset_us: 1_000_000,
             memory_max: 1 << 30,
             process_id: 42,
             run_id: "0".repeat(40),
@@ -117,11 +118,11 @@ impl Harness {
             now: Time(0),
             sent: BTreeMap::new(),
             closed: Vec::new(),
-            paused: Vec::new(),
+            paused_connections: Vec::new(),
             unread_bytes: BTreeMap::new(),
             core_messages: Vec::new(),
             is_partitioned: false,
-            held_frames: Vec::new(),
+            undelivered_frames: Vec::new(),
         }
     }
 
@@ -148,7 +149,7 @@ impl Harness {
     fn connect_plain(&mut self, client: u64) -> ConnectionId {
         let connection = ConnectionId(client);
         let address: SocketAddr = "127.0.0.1:5001".parse().expect("an address");
-        self.gateway.add_standalone_listener(address);
+        self.gateway.add_plain_listener(address);
         self.gateway.on_connect(connection, (address, address), 0, self.now);
         connection
     }
@@ -161,7 +162,7 @@ impl Harness {
     }
 
     #[track_caller]
-    fn check_prefix(&mut self, client: ConnectionId, text: &str, prefix: &str) {
+    fn assert_prefix(&mut self, client: ConnectionId, text: &str, prefix: &str) {
         let reply = self.send(client, text);
         assert!(reply.starts_with(prefix), "{text:.99}: {reply:.999}");
     }
@@ -206,20 +207,20 @@ impl Harness {
     fn drain_outputs(&mut self) {
         while let Some(output) = self.gateway.poll() {
             match output {
-                Output::ClientIo(Action::Connect { connection, address }) => {
+                Output::EmbeddedClientIo(Action::Connect { connection, address }) => {
                     self.cluster.connect(connection, &address);
                     self.gateway.on_native_connect(connection, self.now);
                 }
-                Output::ClientIo(Action::Send { connection }) => {
+                Output::EmbeddedClientIo(Action::Send { connection }) => {
                     let bytes = self.gateway.native_unsent_bytes(connection).to_vec();
-                    self.gateway.on_native_sent(connection, bytes.len());
+                    self.gateway.on_native_bytes_sent(connection, bytes.len());
                     if self.is_partitioned {
-                        self.held_frames.push((connection, bytes));
+                        self.undelivered_frames.push((connection, bytes));
                         continue;
                     }
                     self.deliver(connection, &bytes);
                 }
-                Output::ClientIo(Action::Close { connection }) => {
+                Output::EmbeddedClientIo(Action::Close { connection }) => {
                     self.cluster.disconnect(connection);
                 }
                 Output::Send { connection, bytes } => {
@@ -230,22 +231,27 @@ impl Harness {
                     self.sent.entry(connection).or_default().extend(&bytes);
                     self.gateway.recycle_buffer(bytes);
                 }
-                Output::SendAndConfirm { .. } => unreachable!("this cluster has no collections"),
-                Output::PauseReading { connection } => self.paused.push(connection),
-                Output::ResumeReading { connection } => self.paused.retain(|&it| it != connection),
+                Output::SendAndReportWritten { .. } => {
+                    unreachable!("this cluster has no collections")
+                }
+                Output::PauseReading { connection } => self.paused_connections.push(connection),
+                Output::ResumeReading { connection } => {
+                    self.paused_connections.retain(|&it| it != connection);
+                }
                 Output::Close { connection } | Output::Disconnect { connection, .. } => {
                     self.closed.push(connection);
                     self.gateway.on_close(connection);
                 }
-                Output::EditUsers { ticket, request } => {
+                Output::EditUsers { request_id, request } => {
                     let answer = self.edit_users(&request.1);
-                    self.gateway.on_users_edited(ticket, answer, self.now);
+                    self.gateway.on_users_edited(request_id, answer, self.now);
                 }
                 Output::PubSub(message) => self.run_fake_broker(message),
-                Output::ExportRdb { ticket, .. } => {
-                    self.gateway.on_export(ticket, Err("there is no disk".to_owned()), self.now);
+                Output::ExportRdb { request_id, .. } => {
+                    let error = "there is no disk".to_owned();
+                    self.gateway.on_rdb_exported(request_id, Err(error), self.now);
                 }
-                Output::ClientMemory { .. }
+                Output::ReportClientMemory { .. }
                 | Output::PauseKeyRemoval { .. }
                 | Output::ReportKeyChanges { .. }
                 | Output::PurgeMemory => {}
@@ -261,7 +267,7 @@ impl Harness {
 
     fn heal_partition(&mut self) {
         self.is_partitioned = false;
-        for (connection, bytes) in std::mem::take(&mut self.held_frames) {
+        for (connection, bytes) in std::mem::take(&mut self.undelivered_frames) {
             self.deliver(connection, &bytes);
         }
         self.run_until_idle();
@@ -299,7 +305,7 @@ fn commands_wait_for_those_in_flight_and_reads_see_writes() {
     env.is_partitioned = true;
     let input = "SET k 1\r\nSET k 2\r\nGET k\r\nSET k 3\r\nHELLO 3\r\nGET none\r\n";
     assert_eq!(env.send(client, input), "");
-    assert_eq!(env.held_frames.len(), 1, "the writes that come together, and nothing else");
+    assert_eq!(env.undelivered_frames.len(), 1, "the writes that come together, and nothing else");
     env.heal_partition();
     let replies = env.take_replies(client);
     assert!(replies.starts_with("+OK\r\n+OK\r\n$1\r\n2\r\n+OK\r\n%7\r\n"), "{replies}");
@@ -311,15 +317,15 @@ fn a_slot_led_by_another_node_is_redirected() {
     let (mut env, client) = Harness::with_client();
     let slot = Slot::of_key(b"foo").number();
     assert_eq!(env.send(client, "SET foo 1\r\n"), "+OK\r\n");
-    env.gateway.update_view(one_leader_per_node_view());
+    env.gateway.update_topology(view_with_a_leader_per_node());
     let moved = format!("-MOVED {slot} h3:6373\r\n");
     assert_eq!(env.send(client, "SET foo 2\r\nGET foo\r\n"), moved.repeat(2));
     assert_eq!(env.cluster.store.get(&b"foo"[..]), Some(&b"1".to_vec()));
     // If no leader is known, the command is not redirected but forwarded once the leader is found.
-    env.gateway.update_view(test_view(|_| None));
+    env.gateway.update_topology(test_view(|_| None));
     assert_eq!(env.send(client, "SET foo 3\r\n"), "+OK\r\n");
-    // Any node executes the reads of a `READONLY` connection.
-    env.gateway.update_view(one_leader_per_node_view());
+    // After `READONLY`, a node serves reads itself even if it does not lead the key's group.
+    env.gateway.update_topology(view_with_a_leader_per_node());
     let replies = env.send(client, "READONLY\r\nGET foo\r\nSET foo 4\r\n");
     assert_eq!(replies, format!("+OK\r\n$1\r\n3\r\n{moved}"));
     assert_eq!(
@@ -333,13 +339,13 @@ fn a_slot_led_by_another_node_is_redirected() {
 #[test]
 fn pipelined_commands_are_redirected_together() {
     let (mut env, client) = Harness::with_client();
-    env.gateway.update_view(one_leader_per_node_view());
+    env.gateway.update_topology(view_with_a_leader_per_node());
     assert_eq!(env.send(client, "SET hello 1\r\n"), "+OK\r\n", "it is led here");
     env.is_partitioned = true;
     let moved = format!("-MOVED {} h3:6373\r\n", Slot::of_key(b"foo"));
     assert_eq!(env.send(client, "SET foo 1\r\nGET hello\r\nINCR hello\r\nGET foo\r\n"), moved);
     // The group loses its leader while the rest of the pipeline waits.
-    env.gateway.update_view(test_view(|group| (group != 3).then_some(u64::from(group))));
+    env.gateway.update_topology(test_view(|group| (group != 3).then_some(u64::from(group))));
     env.heal_partition();
     assert_eq!(env.take_replies(client), format!("$1\r\n1\r\n:2\r\n{moved}"));
     assert_eq!(env.send(client, "GET foo\r\n"), "$-1\r\n", "nobody else is known to lead");
@@ -402,10 +408,10 @@ fn a_connection_with_too_much_input_is_paused_and_resumed() {
     let many = "SET k 1\r\n".repeat(20_000);
     assert!(many.len() > READ_AHEAD_MAX * 2);
     assert_eq!(env.send(client, &many), "");
-    assert_eq!(env.paused, [client]);
+    assert_eq!(env.paused_connections, [client]);
     env.heal_partition();
     assert_eq!(env.take_replies(client), "+OK\r\n".repeat(20_000));
-    assert!(env.paused.is_empty());
+    assert!(env.paused_connections.is_empty());
 }
 
 #[test]
@@ -421,15 +427,16 @@ fn a_node_that_leads_a_group_is_never_listed_as_a_replica() {
     let (mut env, client) = Harness::with_client();
     let members = |env: &mut Harness| env.send(client, "CLUSTER SLOTS\r\n").matches("\nh").count();
     assert_eq!(members(&mut env), 7, "node 1 leads all three groups, the others none");
-    env.gateway.update_view(one_leader_per_node_view());
+    env.gateway.update_topology(view_with_a_leader_per_node());
     assert_eq!(members(&mut env), 3, "each leads one");
 }
 
-/// After its `MOVED`, redis-py would take node 2 for a replica, and `scan_iter` would miss the second group.
+/// If `CLUSTER SLOTS` listed node 2 as a replica, redis-py would still treat it as one after a `MOVED` to it, and
+/// `scan_iter` would miss the second group's keys.
 #[test]
 fn a_preferred_leader_is_not_listed_as_a_replica() {
     let (mut env, client) = Harness::with_client();
-    env.gateway.update_view(test_view(|group| Some(u64::from(group.min(2)))));
+    env.gateway.update_topology(test_view(|group| Some(u64::from(group.min(2)))));
     let replies = env.send(client, "CLUSTER SLOTS\r\n");
     let hosts: Vec<_> = replies.lines().filter(|line| line.starts_with('h')).collect();
     assert_eq!(hosts, ["h1", "h3", "h2", "h3", "h2"]);
@@ -439,12 +446,12 @@ fn a_preferred_leader_is_not_listed_as_a_replica() {
 #[test]
 fn an_incomplete_slot_map_is_not_reported() {
     let (mut env, client) = Harness::with_client();
-    let mut view = one_leader_per_node_view();
+    let mut view = view_with_a_leader_per_node();
     view.nodes.get_mut(&NodeId(2)).expect("one of three").resp_address = None;
-    env.gateway.update_view(view.clone());
+    env.gateway.update_topology(view.clone());
     assert!(env.send(client, "CLUSTER SLOTS\r\n").starts_with("*3\r\n"), "another stands in");
     view.nodes.get_mut(&NodeId(2)).expect("one of three").is_up = false;
-    env.gateway.update_view(view);
+    env.gateway.update_topology(view);
     for input in ["CLUSTER SLOTS\r\n", "CLUSTER SHARDS\r\n"] {
         assert!(env.send(client, input).starts_with("-CLUSTERDOWN "), "{input}");
     }
@@ -481,7 +488,7 @@ fn handshake_commands_are_answered() {
         ("RESET\r\n", "+RESET\r\n"),
         ("CLIENT GETNAME\r\n", "$-1\r\n"),
     ] {
-        env.check_prefix(client, input, begins);
+        env.assert_prefix(client, input, begins);
     }
     let other = env.connect(2);
     assert_eq!(env.send(client, "CLIENT KILL ID 2\r\n"), ":1\r\n");

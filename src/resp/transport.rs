@@ -11,25 +11,26 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_client::core::{Action, Core};
-use sunstar_wire::client::{LOCAL_BIT, LocalReply};
+use sunstar_wire::client::{LOCAL_CONNECTION_ID_BIT, LocalReply};
 
 use crate::context::Output;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
 
-/// The local connection for the reads with which client tracking awaits invalidations. No other ID is this high.
-const TRACKING_READ_CONNECTION: ConnectionId = ConnectionId(LOCAL_BIT | (LOCAL_BIT >> 1));
+/// A reserved connection ID, above all others, for the internal reads that wait for `CLIENT TRACKING` invalidations.
+const CATCH_UP_READ_CONNECTION: ConnectionId =
+    ConnectionId(LOCAL_CONNECTION_ID_BIT | (LOCAL_CONNECTION_ID_BIT >> 1));
 
-/// One core's gateway, with the links over which its client core reaches the nodes. `S` names a socket.
+/// One core's Redis gateway, and the connections over which it sends commands to nodes. `S` identifies a socket.
 #[derive(Debug)]
 pub struct Transport<S> {
     /// The gateway, to which the driver passes all events except those of the links.
     pub gateway: Gateway,
-    links: VecMap<ConnectionId, Link<S>>,
+    links: VecMap<ConnectionId, GatewayLink<S>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Link<S> {
+enum GatewayLink<S> {
     Local,
     Dialling,
     Remote(S),
@@ -38,16 +39,16 @@ enum Link<S> {
 /// The next action that the transport asks of its driver.
 #[derive(Debug)]
 pub enum TransportOutput<S> {
-    /// Any output of the gateway but [`Output::ClientIo`].
+    /// Any output of the gateway but [`Output::EmbeddedClientIo`].
     Gateway(Output),
     /// Pass the frames from [`Transport::visit_frames`] to this core's reactor, as input on this connection.
     ToLocalReactor(ConnectionId),
     /// Tell the reactor that this connection is gone.
-    LocalClosed(ConnectionId),
+    LocalConnectionClosed(ConnectionId),
     /// Connect to this `host:port`, then call [`Transport::finish_dial`].
     Dial(ConnectionId, String),
     /// Send these frames to another node, once the connection is established.
-    Forward(S, Vec<u8>),
+    SendToRemote(S, Vec<u8>),
     /// Close this connection to another node.
     CloseRemote(S),
 }
@@ -55,14 +56,14 @@ pub enum TransportOutput<S> {
 impl<S: Copy> Transport<S> {
     /// A transport that has no links yet.
     pub const fn new(mut gateway: Gateway) -> Self {
-        gateway.enable_tracking_barriers();
+        gateway.enable_invalidation_barriers();
         Self { gateway, links: VecMap::new() }
     }
 
     /// Calls `receive` with each frame of a [`TransportOutput::ToLocalReactor`], in order.
     pub fn visit_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
-        if connection == TRACKING_READ_CONNECTION {
-            while let Some(frame) = self.gateway.take_tracking_read() {
+        if connection == CATCH_UP_READ_CONNECTION {
+            while let Some(frame) = self.gateway.take_catch_up_read() {
                 receive(&frame);
             }
             return;
@@ -70,23 +71,28 @@ impl<S: Copy> Transport<S> {
         self.gateway.cx.calls.client.lend_frames(to_client_core_id(connection), receive);
     }
 
-    /// Passes replies from this core's reactor to the embedded client, or to `CLIENT TRACKING` if it sent the reads.
-    pub fn local_replies(&mut self, connection: ConnectionId, replies: Vec<LocalReply>, now: Time) {
-        if connection == TRACKING_READ_CONNECTION {
+    /// Passes replies from this core's replicas to their requester: the gateway's internal client, or `CLIENT TRACKING`.
+    pub fn on_local_replies(
+        &mut self,
+        connection: ConnectionId,
+        replies: Vec<LocalReply>,
+        now: Time,
+    ) {
+        if connection == CATCH_UP_READ_CONNECTION {
             for reply in replies {
                 if let LocalReply::Answers(reply) = reply {
-                    self.gateway.on_tracking_read_reply(&reply.view().head);
+                    self.gateway.on_catch_up_read_reply(&reply.view().head);
                 }
             }
             return;
         }
-        let (core, now) = self.client_core_at(now);
+        let (core, now) = self.advance_time_and_get_client(now);
         for reply in replies {
             core.handle_local_reply(to_client_core_id(connection), reply, now);
         }
     }
 
-    /// Passes bytes from another node to the client core.
+    /// Passes bytes received from another node to the gateway's embedded native-protocol client.
     pub fn on_remote_bytes(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.gateway.on_native_input(connection, bytes, now);
     }
@@ -99,13 +105,13 @@ impl<S: Copy> Transport<S> {
 
     /// Whether a [`TransportOutput::Dial`] is still wanted.
     pub fn is_dialling(&self, connection: ConnectionId) -> bool {
-        matches!(self.links.get(&connection), Some(Link::Dialling))
+        matches!(self.links.get(&connection), Some(GatewayLink::Dialling))
     }
 
     /// Completes a [`TransportOutput::Dial`] with a socket that is connecting, or with `None` if that failed.
     pub fn finish_dial(&mut self, connection: ConnectionId, socket: Option<S>, now: Time) {
         let Some(socket) = socket else { return self.link_closed(connection, now) };
-        self.links.insert(connection, Link::Remote(socket));
+        self.links.insert(connection, GatewayLink::Remote(socket));
         self.gateway.on_native_connect(connection, now);
     }
 
@@ -113,16 +119,16 @@ impl<S: Copy> Transport<S> {
     pub fn poll(&mut self, now: Time, stats: &dyn Fn() -> NodeStats) -> Option<TransportOutput<S>> {
         loop {
             let Some(output) = self.gateway.poll_with_stats(stats) else {
-                let has_reads = self.gateway.tracking_barriers.has_unsent_reads();
+                let has_reads = self.gateway.invalidation_barriers.has_unsent_reads();
                 return has_reads
-                    .then_some(TransportOutput::ToLocalReactor(TRACKING_READ_CONNECTION));
+                    .then_some(TransportOutput::ToLocalReactor(CATCH_UP_READ_CONNECTION));
             };
             let output = match output {
-                Output::ClientIo(Action::Connect { connection, address }) => {
+                Output::EmbeddedClientIo(Action::Connect { connection, address }) => {
                     self.connect(connection, address, now)
                 }
-                Output::ClientIo(Action::Send { connection }) => self.send(connection),
-                Output::ClientIo(Action::Close { connection }) => self.close(connection),
+                Output::EmbeddedClientIo(Action::Send { connection }) => self.send(connection),
+                Output::EmbeddedClientIo(Action::Close { connection }) => self.close(connection),
                 other => return Some(TransportOutput::Gateway(other)),
             };
             if output.is_some() {
@@ -137,50 +143,51 @@ impl<S: Copy> Transport<S> {
         address: String,
         now: Time,
     ) -> Option<TransportOutput<S>> {
-        let view = self.gateway.view();
+        let view = self.gateway.topology();
         let is_here = view.map.node(view.node).is_some_and(|node| node.client_address == address);
         if is_here || address == self.gateway.client_address() {
-            let node = (view.node, self.gateway.cx.settings.smp);
-            self.links.insert(connection, Link::Local);
-            let (core, now) = self.client_core_at(now);
+            let node = (view.node, self.gateway.cx.settings.core_count);
+            self.links.insert(connection, GatewayLink::Local);
+            let (core, now) = self.advance_time_and_get_client(now);
             core.handle_connected_locally(connection, node, now);
             return None;
         }
-        self.links.insert(connection, Link::Dialling);
+        self.links.insert(connection, GatewayLink::Dialling);
         Some(TransportOutput::Dial(connection, address))
     }
 
     fn send(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
+        use TransportOutput::{SendToRemote, ToLocalReactor};
         match *self.links.get(&connection)? {
-            Link::Dialling => None,
-            Link::Remote(socket) => Some(TransportOutput::Forward(
-                socket,
-                self.gateway.cx.calls.client.take_unsent(connection),
-            )),
-            Link::Local => Some(TransportOutput::ToLocalReactor(to_reactor_id(connection))),
+            GatewayLink::Dialling => None,
+            GatewayLink::Remote(socket) => {
+                Some(SendToRemote(socket, self.gateway.cx.calls.client.take_unsent(connection)))
+            }
+            GatewayLink::Local => Some(ToLocalReactor(to_reactor_id(connection))),
         }
     }
 
     fn close(&mut self, connection: ConnectionId) -> Option<TransportOutput<S>> {
+        use TransportOutput::{CloseRemote, LocalConnectionClosed};
         match self.links.remove(&connection)? {
-            Link::Dialling => None,
-            Link::Remote(socket) => Some(TransportOutput::CloseRemote(socket)),
-            Link::Local => Some(TransportOutput::LocalClosed(to_reactor_id(connection))),
+            GatewayLink::Dialling => None,
+            GatewayLink::Remote(socket) => Some(CloseRemote(socket)),
+            GatewayLink::Local => Some(LocalConnectionClosed(to_reactor_id(connection))),
         }
     }
 
-    /// Advances the gateway's monotonic time to `now`, and returns the client core and that time.
-    fn client_core_at(&mut self, now: Time) -> (&mut Core, Time) {
+    /// Advances the gateway's clock to at least `now`. Returns its embedded native-protocol client and the new time.
+    fn advance_time_and_get_client(&mut self, now: Time) -> (&mut Core, Time) {
         self.gateway.cx.now = self.gateway.cx.now.max(now);
         (&mut self.gateway.cx.calls.client, self.gateway.cx.now)
     }
 }
 
-/// The ID under which the reactor knows a local connection of the client core.
+/// Converts the gateway's ID for an in-process connection to the reactor's ID for it, by setting `LOCAL_CONNECTION_ID_BIT`.
 const fn to_reactor_id(connection: ConnectionId) -> ConnectionId {
-    ConnectionId(connection.0 | LOCAL_BIT)
+    ConnectionId(connection.0 | LOCAL_CONNECTION_ID_BIT)
 }
 
 const fn to_client_core_id(connection: ConnectionId) -> ConnectionId {
-    ConnectionId(connection.0 & !LOCAL_BIT)
+    ConnectionId(connection.0 & !LOCAL_CONNECTION_ID_BIT)
 }

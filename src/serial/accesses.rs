@@ -26,7 +26,7 @@ pub(crate) enum KeyEffect {
         value_id: usize,
     },
     /// Adds a non-zero amount to a counter.
-    Add {
+    Increment {
         delta: i64,
     },
 }
@@ -34,14 +34,14 @@ pub(crate) enum KeyEffect {
 /// The possible writers of a value that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueOrigin {
-    Unwritten,
+    NeverWritten,
     /// Only failed transactions wrote the value. Holds one of them.
     FailedTxn(usize),
     /// The value was never visible: each writer failed or overwrote it within its transaction. Holds an overwriter.
-    Overwritten(usize),
+    OverwrittenWithinTxn(usize),
     /// The value is nil, and no transaction deletes the key, so a read of it saw the key's initial state.
     Initial,
-    /// Exactly one access wrote the value. For a list element, `index_in_txn` counts that access's earlier appends.
+    /// Exactly one transaction wrote the value. `index_in_txn` is a list element's position among its appends to the key.
     OneWriter {
         access: usize,
         index_in_txn: usize,
@@ -65,7 +65,7 @@ pub(crate) struct Accesses<'a> {
     /// For each key, the indexes of its accesses in `all`, sorted by transaction start time.
     pub(crate) by_key: Vec<Vec<usize>>,
     /// For each key, whether no increment is negative, so that the counter never repeats a value.
-    is_monotonic: Vec<bool>,
+    never_decreases_by_key: Vec<bool>,
     /// The start offset in `all` of each transaction's accesses, followed by the end offset of the last.
     transaction_offsets: Vec<usize>,
 }
@@ -83,16 +83,16 @@ impl<'a> Accesses<'a> {
         let mut accesses = Self {
             history,
             all: Vec::new(),
-            value_origins: vec![ValueOrigin::Unwritten; history.values.len()],
+            value_origins: vec![ValueOrigin::NeverWritten; history.values.len()],
             is_committed: records.iter().map(|it| it.outcome == Outcome::Ok).collect(),
             txns_by_start: sorted(|outcome| outcome != Outcome::Failed, &|it| records[it].start),
             txns_by_end: sorted(|outcome| outcome == Outcome::Ok, &|it| records[it].end),
             by_key: vec![Vec::new(); history.keys.len()],
-            is_monotonic: vec![true; history.keys.len()],
+            never_decreases_by_key: vec![true; history.keys.len()],
             transaction_offsets: vec![0],
         };
         for key in &history.keys {
-            accesses.value_origins[key.nil_id] = ValueOrigin::Initial;
+            accesses.value_origins[key.absent_value_id] = ValueOrigin::Initial;
         }
         for transaction in 0..records.len() {
             accesses.add_transaction(transaction, findings);
@@ -119,11 +119,11 @@ impl<'a> Accesses<'a> {
     }
 
     /// Whether `key` can never return to `state` after leaving it, in any serial order.
-    pub(crate) fn state_never_recurs(&self, key: usize, state: i64) -> bool {
+    pub(crate) fn key_cannot_return_to_state(&self, key: usize, state: i64) -> bool {
         match self.history.keys[key].kind {
             KeyType::List => true,
-            KeyType::Counter => self.is_monotonic[key],
-            _ => self.value_origins[state_to_index(state)] != ValueOrigin::SeveralWriters,
+            KeyType::Counter => self.never_decreases_by_key[key],
+            _ => self.value_origins[key_state_to_index(state)] != ValueOrigin::SeveralWriters,
         }
     }
 
@@ -132,7 +132,7 @@ impl<'a> Accesses<'a> {
         if history.records[transaction].outcome == Outcome::Failed {
             for step in history.steps_of(transaction) {
                 if let InternedOp::Append(item) | InternedOp::Write(item) = step.action
-                    && self.value_origins[item] == ValueOrigin::Unwritten
+                    && self.value_origins[item] == ValueOrigin::NeverWritten
                 {
                     self.value_origins[item] = ValueOrigin::FailedTxn(transaction);
                 }
@@ -151,7 +151,7 @@ impl<'a> Accesses<'a> {
             };
             if !is_consistent {
                 findings.add(Kind::Inconsistent, |names| {
-                    let (name, key) = (names.transaction(transaction), names.key(key));
+                    let (name, key) = (names.txn_label(transaction), names.key_label(key));
                     format!("{name} read {key}, and the result does not follow from its own earlier operations.")
                 });
             }
@@ -171,12 +171,13 @@ impl<'a> Accesses<'a> {
                     access.effect = Some(KeyEffect::Append { count: appended.len() });
                     continue;
                 }
-                InternedOp::ReadList(elements) => self.history.list_contents(elements),
+                InternedOp::ReadList(elements) => self.history.list_elements_in(elements),
                 _ => &[],
             };
             let before = list.strip_suffix(appended.as_slice());
-            is_consistent &=
-                before.is_some_and(|before| access.observe_state(index_to_state(before.len())));
+            is_consistent &= before.is_some_and(|before| {
+                access.record_key_state_before_txn(index_to_key_state(before.len()))
+            });
         }
         is_consistent
     }
@@ -187,17 +188,16 @@ impl<'a> Accesses<'a> {
             match (&step.action, written) {
                 (&InternedOp::Write(item), _) => {
                     if let Some(earlier) = written.replace(item)
-                        && matches!(
-                            self.value_origins[earlier],
-                            ValueOrigin::Unwritten | ValueOrigin::FailedTxn(_)
-                        )
+                        && let ValueOrigin::NeverWritten | ValueOrigin::FailedTxn(_) =
+                            self.value_origins[earlier]
                     {
-                        self.value_origins[earlier] = ValueOrigin::Overwritten(access.transaction);
+                        self.value_origins[earlier] =
+                            ValueOrigin::OverwrittenWithinTxn(access.transaction);
                     }
                 }
                 (&InternedOp::Read(item), Some(own_write)) => is_consistent &= item == own_write,
                 (&InternedOp::Read(item), None) => {
-                    is_consistent &= access.observe_state(index_to_state(item));
+                    is_consistent &= access.record_key_state_before_txn(index_to_key_state(item));
                 }
                 (action, _) => unreachable!("{action:?} on a register"),
             }
@@ -234,10 +234,11 @@ impl<'a> Accesses<'a> {
                 ref action => unreachable!("{action:?} on a counter"),
             };
             // Saturating is harmless: no increments sum to so large a value, so the read is still reported as an anomaly.
-            is_consistent &= seen.is_none_or(|seen| access.observe_state(seen.saturating_sub(sum)));
+            is_consistent &= seen
+                .is_none_or(|seen| access.record_key_state_before_txn(seen.saturating_sub(sum)));
         }
-        access.effect = (sum != 0).then_some(KeyEffect::Add { delta: sum });
-        self.is_monotonic[access.key] &= sum >= 0;
+        access.effect = (sum != 0).then_some(KeyEffect::Increment { delta: sum });
+        self.never_decreases_by_key[access.key] &= sum >= 0;
         is_consistent
     }
 
@@ -250,18 +251,18 @@ impl<'a> Accesses<'a> {
         findings: &mut Findings<'_>,
     ) -> bool {
         let (kind, writer, flaw) = match self.value_origins[item] {
-            ValueOrigin::Unwritten => (Kind::UnwrittenValue, None, ""),
+            ValueOrigin::NeverWritten => (Kind::UnwrittenValue, None, ""),
             ValueOrigin::FailedTxn(writer) => (Kind::AbortedRead, Some(writer), "failed"),
-            ValueOrigin::Overwritten(writer) => {
+            ValueOrigin::OverwrittenWithinTxn(writer) => {
                 (Kind::IntermediateRead, Some(writer), "overwrote it before it committed")
             }
             _ => return false,
         };
         findings.add(kind, |names| {
             let (reader, key, item) =
-                (names.transaction(reader), names.key(key), names.format_value(item));
+                (names.txn_label(reader), names.key_label(key), names.format_value(item));
             let read = format!("{reader} read {item} in {key}");
-            match writer.map(|writer| names.transaction(writer)) {
+            match writer.map(|writer| names.txn_label(writer)) {
                 Some(writer) => format!("{read}. {writer} wrote that, but {flaw}."),
                 None => format!(
                     "{read}, which no transaction wrote.\n\
@@ -275,24 +276,24 @@ impl<'a> Accesses<'a> {
 
 impl Access {
     /// Records the key's state before the transaction. Returns whether that agrees with earlier observations.
-    fn observe_state(&mut self, state: i64) -> bool {
+    fn record_key_state_before_txn(&mut self, state: i64) -> bool {
         *self.observed.get_or_insert(state) == state
     }
 
-    pub(crate) fn report_future_read(&self, findings: &mut Findings<'_>) {
+    pub(crate) fn report_read_before_write(&self, findings: &mut Findings<'_>) {
         findings.add(Kind::Inconsistent, |names| {
-            let (name, key) = (names.transaction(self.transaction), names.key(self.key));
+            let (name, key) = (names.txn_label(self.transaction), names.key_label(self.key));
             format!("{name} read a value in {key} before it wrote that value itself.")
         });
     }
 }
 
 /// Converts a list's length or a register's value ID into the `i64` that represents a key's contents.
-pub(crate) fn index_to_state(index: usize) -> i64 {
+pub(crate) fn index_to_key_state(index: usize) -> i64 {
     i64::try_from(index).expect("an index into memory")
 }
 
 /// Converts the `i64` that represents a key's contents back into a register's value ID or a list's length.
-pub(crate) fn state_to_index(state: i64) -> usize {
+pub(crate) fn key_state_to_index(state: i64) -> usize {
     usize::try_from(state).expect("only a counter's state is negative")
 }

@@ -125,10 +125,14 @@ impl<'a> Findings<'a> {
         Self { history, anomalies: Vec::new(), count: 0 }
     }
 
-    pub(crate) fn add(&mut self, kind: Kind, text: impl FnOnce(&mut Labeler<'_>) -> String) {
+    pub(crate) fn add(
+        &mut self,
+        kind: Kind,
+        text: impl FnOnce(&mut TxnAndKeyLabeler<'_>) -> String,
+    ) {
         self.count += 1;
         if self.anomalies.iter().filter(|it| it.kind == kind).count() < EXAMPLES_MAX {
-            let mut names = Labeler::new(self.history);
+            let mut names = TxnAndKeyLabeler::new(self.history);
             let text = text(&mut names);
             self.anomalies.push(Anomaly { kind, text, transactions: names.mentioned_txns() });
         }
@@ -136,18 +140,18 @@ impl<'a> Findings<'a> {
 }
 
 /// Labels transactions and keys for one anomaly's text, and records which ones were mentioned.
-pub(crate) struct Labeler<'a> {
+pub(crate) struct TxnAndKeyLabeler<'a> {
     history: &'a History,
     transactions: Vec<usize>,
     mentioned_keys: Vec<usize>,
 }
 
-impl<'a> Labeler<'a> {
+impl<'a> TxnAndKeyLabeler<'a> {
     pub(crate) const fn new(history: &'a History) -> Self {
         Self { history, transactions: Vec::new(), mentioned_keys: Vec::new() }
     }
 
-    pub(crate) fn transaction(&mut self, index: usize) -> String {
+    pub(crate) fn txn_label(&mut self, index: usize) -> String {
         let position = self.transactions.iter().position(|&it| it == index).unwrap_or_else(|| {
             self.transactions.push(index);
             self.transactions.len() - 1
@@ -155,7 +159,7 @@ impl<'a> Labeler<'a> {
         format!("T{}", position + 1)
     }
 
-    pub(crate) fn key(&mut self, key: usize) -> String {
+    pub(crate) fn key_label(&mut self, key: usize) -> String {
         self.mentioned_keys.push(key);
         self.history.keys[key].name.to_string()
     }
@@ -195,7 +199,7 @@ impl<'a> Labeler<'a> {
             }
             InternedOp::Read(item) => format!("read {key} -> {}", self.format_value(*item)),
             InternedOp::ReadList(elements) => {
-                let list = self.history.list_contents(elements);
+                let list = self.history.list_elements_in(elements);
                 let hidden = list.len().saturating_sub(ELEMENTS_SHOWN_MAX);
                 let head = (hidden > 0).then(|| format!("({hidden} more)"));
                 let tail = list[hidden..].iter().map(|&item| self.format_value(item as usize));

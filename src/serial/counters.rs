@@ -23,7 +23,7 @@ pub(crate) fn check_bounds(accesses: &Accesses<'_>, key: usize, findings: &mut F
     let entries: Vec<CounterAccess> = accesses.of_key(key).map(to_counter_access).collect();
     for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
         findings.add(Kind::WrongCount, |names| {
-            let (reader, key) = (names.transaction(reader), names.key(key));
+            let (reader, key) = (names.txn_label(reader), names.key_label(key));
             format!("{reader} found {key} at {found}, but the increments until then give {bounds}.")
         });
     }
@@ -55,7 +55,7 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
     for (set, entries) in updates_by_set {
         for (reader, found, bounds) in out_of_bounds_reads(accesses.history, &entries) {
             findings.add(Kind::WrongTotal, |names| {
-                let (reader, size) = (names.transaction(reader), sizes[set]);
+                let (reader, size) = (names.txn_label(reader), sizes[set]);
                 let key = &accesses.history.keys[set].name;
                 format!(
                     "Transfers connect {size} counters, {key} among them. \
@@ -67,14 +67,14 @@ pub(crate) fn check_transfer_totals(accesses: &Accesses<'_>, findings: &mut Find
 }
 
 fn to_counter_access(access: &Access) -> CounterAccess {
-    let delta = if let Some(KeyEffect::Add { delta }) = access.effect { delta } else { 0 };
+    let delta = if let Some(KeyEffect::Increment { delta }) = access.effect { delta } else { 0 };
     let observed_value = access.observed.map(i128::from);
     CounterAccess { transaction: access.transaction, observed_value, delta: delta.into() }
 }
 
 /// Groups the counters that are connected by transfers (increments that sum to 0). Maps each to its group's first key.
 fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
-    fn root(parents: &mut [usize], mut key: usize) -> usize {
+    fn union_find_root(parents: &mut [usize], mut key: usize) -> usize {
         while parents[key] != key {
             parents[key] = parents[parents[key]];
             key = parents[key];
@@ -89,12 +89,12 @@ fn group_by_transfers(accesses: &Accesses<'_>) -> Vec<usize> {
             txn_accesses.filter(|it| keys[it.key].kind == KeyType::Counter && it.effect.is_some());
         if changed.clone().map(|it| to_counter_access(it).delta).sum::<i128>() == 0 {
             for (one, other) in changed.clone().zip(changed.skip(1)) {
-                let (one, other) = (root(&mut parents, one.key), root(&mut parents, other.key));
+                let [one, other] = [one.key, other.key].map(|it| union_find_root(&mut parents, it));
                 parents[one.max(other)] = one.min(other);
             }
         }
     }
-    (0..keys.len()).map(|key| root(&mut parents, key)).collect()
+    (0..keys.len()).map(|key| union_find_root(&mut parents, key)).collect()
 }
 
 /// Returns each reader that saw an impossible value, with that value and the possible range.
@@ -107,8 +107,8 @@ fn out_of_bounds_reads(
     let ended = PrefixSums::new(entries, |entry| record(entry).deadline());
     let impossible = entries.iter().filter_map(|entry| {
         let found = entry.observed_value?;
-        let possible = started.sum_while(|start| start <= record(entry).end);
-        let certain = ended.sum_while(|end| end < record(entry).start);
+        let possible = started.sum_of_earlier_increments(|start| start <= record(entry).end);
+        let certain = ended.sum_of_earlier_increments(|end| end < record(entry).start);
         // Subtract the reader's own increment from `possible`, because the reader observed the value before
         // incrementing it.
         let low = certain.positive + possible.negative - entry.delta.min(0);
@@ -154,7 +154,7 @@ impl PrefixSums {
         Self(sums.collect())
     }
 
-    fn sum_while(&self, is_early: impl Fn(u64) -> bool) -> IncrementSums {
+    fn sum_of_earlier_increments(&self, is_early: impl Fn(u64) -> bool) -> IncrementSums {
         let count = self.0.partition_point(|&(time, _)| is_early(time));
         self.0[..count].last().map_or_else(IncrementSums::default, |&(_, sum)| sum)
     }

@@ -38,7 +38,7 @@ pub(crate) fn find_cycles(graph: &Graph) -> Vec<Vec<Edge>> {
 /// Source: Tarjan (1972). The stack is explicit because a path can be as long as the history.
 fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
     const UNVISITED: usize = 0;
-    const FINISHED: usize = usize::MAX;
+    const ASSIGNED_TO_COMPONENT: usize = usize::MAX;
     // Tarjan's lowlink: for each node in `open`, the lowest 1-based position in `open` that it is known to reach.
     let mut lowest = vec![UNVISITED; graph.node_count];
     let (mut open, mut path, mut found) = (Vec::new(), Vec::new(), Vec::new());
@@ -62,7 +62,7 @@ fn strong_components(graph: &Graph, last: Dependency) -> Vec<Vec<usize>> {
                     if lowest[*node] == *position {
                         let members = &mut open[*position - 1..];
                         for &member in members.iter() {
-                            lowest[member] = FINISHED;
+                            lowest[member] = ASSIGNED_TO_COMPONENT;
                         }
                         if members.len() > 1 {
                             members.sort_unstable();
@@ -90,7 +90,7 @@ struct CycleSearch<'a> {
 enum VisitState<'a> {
     OutsideComponent,
     Unreached,
-    ReachedBy(&'a Edge),
+    ReachedViaEdge(&'a Edge),
 }
 
 impl<'a> CycleSearch<'a> {
@@ -102,13 +102,14 @@ impl<'a> CycleSearch<'a> {
         }
         self.edges_followed = 0;
         let (mut best, mut best_length) = (None, usize::MAX);
-        for &start in nodes.iter().filter(|&&node| !graph.is_junction(node)) {
+        for &start in nodes.iter().filter(|&&node| !graph.is_auxiliary_node(node)) {
             if let Some(cycle) = self.cycle_through(start, last, best_length) {
                 best_length = cycle_length(graph, &cycle);
                 best = Some(cycle);
             }
             if best_length == 2
-                || self.edges_followed > SEARCH_STEPS_BASE + STEPS_PER_NODE * nodes.len()
+                || self.edges_followed
+                    > SEARCH_STEPS_BASE + SEARCH_STEPS_PER_GRAPH_NODE * nodes.len()
             {
                 break;
             }
@@ -126,17 +127,17 @@ impl<'a> CycleSearch<'a> {
         while let Some((node, distance)) = queue.pop_front()
             && matches!(self.visit_states[start], VisitState::Unreached)
         {
-            let distance = distance + usize::from(!graph.is_junction(node));
+            let distance = distance + usize::from(!graph.is_auxiliary_node(node));
             if distance >= limit {
                 break;
             }
             for edge in graph.edges_from(node).iter().take_while(|it| it.dependency <= last) {
                 self.edges_followed += 1;
                 if matches!(self.visit_states[edge.to()], VisitState::Unreached) {
-                    self.visit_states[edge.to()] = VisitState::ReachedBy(edge);
+                    self.visit_states[edge.to()] = VisitState::ReachedViaEdge(edge);
                     reached.push(edge.to());
                     // A junction is a helper node and not a transaction, so it does not count toward the cycle's length.
-                    if graph.is_junction(edge.to()) {
+                    if graph.is_auxiliary_node(edge.to()) {
                         queue.push_front((edge.to(), distance));
                     } else {
                         queue.push_back((edge.to(), distance));
@@ -145,7 +146,7 @@ impl<'a> CycleSearch<'a> {
             }
         }
         let (mut cycle, mut node) = (Vec::new(), start);
-        while let VisitState::ReachedBy(edge) =
+        while let VisitState::ReachedViaEdge(edge) =
             std::mem::replace(&mut self.visit_states[node], VisitState::Unreached)
         {
             cycle.push(*edge);
@@ -161,7 +162,7 @@ impl<'a> CycleSearch<'a> {
 
 /// The number of transactions on a cycle.
 fn cycle_length(graph: &Graph, cycle: &[Edge]) -> usize {
-    cycle.iter().filter(|edge| !graph.is_junction(edge.from())).count()
+    cycle.iter().filter(|edge| !graph.is_auxiliary_node(edge.from())).count()
 }
 
 /// The maximum number of strongly connected components for which a cycle is reported, per kind of dependency.
@@ -169,4 +170,4 @@ const REPORTED_SCCS_MAX: usize = 100;
 
 /// The work limit for finding a shorter cycle in a strongly connected component: a base, plus steps per node.
 const SEARCH_STEPS_BASE: usize = 100_000;
-const STEPS_PER_NODE: usize = 20;
+const SEARCH_STEPS_PER_GRAPH_NODE: usize = 20;

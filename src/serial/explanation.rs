@@ -1,7 +1,7 @@
 //! Classifies a dependency cycle, and describes its edges.
 
-use crate::anomaly::{Findings, Kind, Labeler};
-use crate::graph::{Dependency, Edge, Graph, OrderEvidence};
+use crate::anomaly::{Findings, Kind, TxnAndKeyLabeler};
+use crate::graph::{Dependency, Edge, Graph, WriteOrderEvidence};
 
 /// A dependency between two transactions: one edge, or a path through auxiliary junction nodes.
 struct TxnDependency {
@@ -9,23 +9,24 @@ struct TxnDependency {
     to: usize,
     dependency: Dependency,
     key: usize,
-    evidence: Option<OrderEvidence>,
+    write_order_evidence: Option<WriteOrderEvidence>,
 }
 
 /// Reports `cycle`, which begins at a transaction.
 pub(crate) fn report_cycle(graph: &Graph, cycle: &[Edge], findings: &mut Findings<'_>) {
-    let paths = cycle.chunk_by(|_, next| graph.is_junction(next.from()));
+    let paths = cycle.chunk_by(|_, next| graph.is_auxiliary_node(next.from()));
     let link = |path: &[Edge]| {
         let (first, last) = (&path[0], &path[path.len() - 1]);
-        let (dependency, evidence) = (first.dependency, graph.evidence(last));
-        TxnDependency { from: first.from(), to: last.to(), dependency, key: first.key(), evidence }
+        let (from, to, key) = (first.from(), last.to(), first.key());
+        let write_order_evidence = graph.write_order_evidence(last);
+        TxnDependency { from, to, dependency: first.dependency, key, write_order_evidence }
     };
     let links: Vec<TxnDependency> = paths.map(link).collect();
     findings.add(classify_cycle(&links), |names| {
         let shown = &links[..links.len().min(CYCLE_EDGES_SHOWN_MAX)];
         // Label the cycle's transactions first, so that they get the lowest numbers in the report.
         for link in shown {
-            names.transaction(link.from);
+            names.txn_label(link.from);
         }
         let mut text: Vec<String> =
             shown.iter().map(|link| describe_dependency(link, names)).collect();
@@ -42,7 +43,7 @@ fn classify_cycle(links: &[TxnDependency]) -> Kind {
     let is_timed = count(Dependency::RealTime) > 0;
     if let [one, other] = links {
         let is_torn = |link: &TxnDependency| {
-            matches!(link.evidence, Some(OrderEvidence::ConsistentRead { .. }))
+            matches!(link.write_order_evidence, Some(WriteOrderEvidence::ConsistentRead { .. }))
         };
         if is_torn(one) || is_torn(other) || (missed, seen) == (1, 1) && one.key != other.key {
             return Kind::PartlyApplied;
@@ -61,36 +62,42 @@ fn classify_cycle(links: &[TxnDependency]) -> Kind {
     }
 }
 
-fn describe_dependency(link: &TxnDependency, names: &mut Labeler<'_>) -> String {
-    let (from, to) = (names.transaction(link.from), names.transaction(link.to));
+fn describe_dependency(link: &TxnDependency, names: &mut TxnAndKeyLabeler<'_>) -> String {
+    let (from, to) = (names.txn_label(link.from), names.txn_label(link.to));
     let reason = match link.dependency {
-        Dependency::WriteWrite => format!("{to} wrote {} after {from} did", names.key(link.key)),
-        Dependency::WriteRead => format!("{to} saw {from}'s write to {}", names.key(link.key)),
-        Dependency::ReadWrite => format!("{from} missed {to}'s write to {}", names.key(link.key)),
+        Dependency::WriteWrite => {
+            format!("{to} wrote {} after {from} did", names.key_label(link.key))
+        }
+        Dependency::WriteRead => {
+            format!("{to} saw {from}'s write to {}", names.key_label(link.key))
+        }
+        Dependency::ReadWrite => {
+            format!("{from} missed {to}'s write to {}", names.key_label(link.key))
+        }
         Dependency::RealTime => format!("{from} ended before {to} began"),
-        Dependency::FromJunction => unreachable!("a link begins at a transaction"),
+        Dependency::FromAuxiliaryNode => unreachable!("a link begins at a transaction"),
     };
-    let evidence = link.evidence.map(|evidence| {
+    let evidence = link.write_order_evidence.map(|evidence| {
         format!("\n  {to}'s value is the newer one: {}.", describe_evidence(evidence, link, names))
     });
     format!("{from} precedes {to}, because {reason}.{}", evidence.unwrap_or_default())
 }
 
 fn describe_evidence(
-    evidence: OrderEvidence,
+    evidence: WriteOrderEvidence,
     link: &TxnDependency,
-    names: &mut Labeler<'_>,
+    names: &mut TxnAndKeyLabeler<'_>,
 ) -> String {
     match evidence {
-        OrderEvidence::RealTime { earlier_txn: ended, later_txn: started } => {
+        WriteOrderEvidence::RealTime { earlier_txn: ended, later_txn: started } => {
             let verb = if started == link.to { "wrote" } else { "read" };
-            let (ended, started) = (names.transaction(ended), names.transaction(started));
+            let (ended, started) = (names.txn_label(ended), names.txn_label(started));
             format!(
                 "{started} {verb} it after the end of {ended}, which wrote or read the older one"
             )
         }
-        OrderEvidence::ConsistentRead { reader } => {
-            let reader = names.transaction(reader);
+        WriteOrderEvidence::ConsistentRead { reader } => {
+            let reader = names.txn_label(reader);
             format!("{reader} read it, and read another key from the writer of the older one")
         }
     }

@@ -12,7 +12,7 @@ use crate::transaction::{Operation, Outcome, Transaction, Value};
 #[non_exhaustive]
 pub struct Header {
     /// The name of the clock used for the timestamps. Only files with the same clock can be checked together.
-    pub clock: Option<String>,
+    pub clock_id: Option<String>,
 }
 
 impl Header {
@@ -27,30 +27,31 @@ impl Header {
     /// # Errors
     /// If the line is not a header, or has another version.
     pub fn from_json(line: &str) -> Result<Self, InputError> {
-        const REMEDY: &str = r#"begin the file with the line {"sunstar_transactions":1}"#;
+        const MISSING_HEADER_HINT: &str =
+            r#"begin the file with the line {"sunstar_transactions":1}"#;
         let mut fields = parse_object(line)?;
         match fields.remove(VERSION_FIELD) {
-            None => return Err(InputError::new("the header is missing", REMEDY)),
+            None => return Err(InputError::new("the header is missing", MISSING_HEADER_HINT)),
             Some(version) if version == VERSION => {}
             Some(version) => {
                 let cause = format!("the format has version {}", json_excerpt(&version));
                 return Err(InputError::new(cause, "this checker reads only version 1"));
             }
         }
-        let clock = match fields.remove("clock") {
+        let clock_id = match fields.remove("clock") {
             None => None,
-            Some(Json::String(clock)) => Some(clock),
+            Some(Json::String(clock_id)) => Some(clock_id),
             Some(other) => {
                 return Err(invalid_field("`clock`", &other, "give a string, or leave it out"));
             }
         };
         deny_unknown_fields(&fields, "a header has only `sunstar_transactions` and `clock`")?;
-        Ok(Self { clock })
+        Ok(Self { clock_id })
     }
 
     /// Encodes the header as a JSON line, without the line break.
     pub fn to_json(&self) -> String {
-        let clock = self.clock.as_ref().map(|clock| format!(",\"clock\":{}", json!(clock)));
+        let clock = self.clock_id.as_ref().map(|clock| format!(",\"clock\":{}", json!(clock)));
         format!("{{\"{VERSION_FIELD}\":{VERSION}{}}}", clock.unwrap_or_default())
     }
 }
@@ -124,8 +125,9 @@ impl Transaction {
 
 /// Parses an operation. Returns `None` for a read in a transaction that did not succeed.
 fn parse_operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, InputError> {
-    const FORMS: &str = r#"give ["append",KEY,VALUE], ["write",KEY,VALUE], ["read",KEY,RESULT], ["increment",KEY,BY] or ["increment",KEY,BY,RESULT]"#;
-    let malformed = || InputError::new(format!("{} is no operation", json_excerpt(json)), FORMS);
+    const VALID_SYNTAX_HINT: &str = r#"give ["append",KEY,VALUE], ["write",KEY,VALUE], ["read",KEY,RESULT], ["increment",KEY,BY] or ["increment",KEY,BY,RESULT]"#;
+    let malformed =
+        || InputError::new(format!("{} is no operation", json_excerpt(json)), VALID_SYNTAX_HINT);
     let Some([Json::String(name), key, rest @ ..]) = json.as_array().map(Vec::as_slice) else {
         return Err(malformed());
     };
@@ -159,17 +161,18 @@ fn parse_operation(json: &Json, outcome: Outcome) -> Result<Option<Operation>, I
 }
 
 fn parse_object(line: &str) -> Result<Map<String, Json>, InputError> {
-    const REMEDY: &str = "write one JSON object on each line, and only one thread at a time";
+    const INVALID_LINE_HINT: &str =
+        "write one JSON object on each line, and only one thread at a time";
     match serde_json::from_str(line) {
         Ok(Json::Object(fields)) => Ok(fields),
-        Ok(other) => Err(invalid_field("the line", &other, REMEDY)),
+        Ok(other) => Err(invalid_field("the line", &other, INVALID_LINE_HINT)),
         Err(error) if error.is_eof() => Err(InputError::new(
             "the line is cut short",
             "write each transaction on one line, and flush the file before the client exits",
         )),
         Err(error) => Err(InputError::new(
             format!("the JSON is invalid at column {}", error.column()),
-            REMEDY,
+            INVALID_LINE_HINT,
         )),
     }
 }

@@ -80,7 +80,7 @@ pub(crate) struct KeyInfo {
     pub(crate) name: Value,
     pub(crate) kind: KeyType,
     /// The ID of the value that represents this key's absence.
-    pub(crate) nil_id: usize,
+    pub(crate) absent_value_id: usize,
 }
 
 /// A key's type, as inferred from the operations so far.
@@ -160,7 +160,7 @@ impl History {
         &self.steps[self.records[transaction].steps.clone()]
     }
 
-    pub(crate) fn list_contents(&self, elements: &Range<usize>) -> &[u32] {
+    pub(crate) fn list_elements_in(&self, elements: &Range<usize>) -> &[u32] {
         &self.list_elements[elements.clone()]
     }
 
@@ -187,7 +187,7 @@ impl History {
                 (KeyType::Register, InternedOp::Write(self.intern_value(key, value)))
             }
             Operation::Increment { by, result, .. } => {
-                self.record_increment(by)?;
+                self.add_to_increment_sum(by)?;
                 let result = result.filter(|_| outcome == Outcome::Ok);
                 (KeyType::Counter, InternedOp::Increment { by, result })
             }
@@ -210,15 +210,15 @@ impl History {
 
     fn intern_key(&mut self, name: Value) -> usize {
         *self.key_ids.entry(name.canonical()).or_insert_with_key(|name| {
-            let nil_id = self.values.len();
-            self.keys.push(KeyInfo { name: name.clone(), kind: KeyType::Unknown, nil_id });
+            let absent_value_id = self.values.len();
+            self.keys.push(KeyInfo { name: name.clone(), kind: KeyType::Unknown, absent_value_id });
             self.values.push(InternedValue { value: None, is_appended: false });
             self.keys.len() - 1
         })
     }
 
     fn intern_value(&mut self, key: usize, value: Option<Value>) -> usize {
-        let Some(value) = value else { return self.keys[key].nil_id };
+        let Some(value) = value else { return self.keys[key].absent_value_id };
         *self.value_ids.entry((key, value.canonical())).or_insert_with_key(|(_, value)| {
             self.values.push(InternedValue { value: Some(value.clone()), is_appended: false });
             self.values.len() - 1
@@ -237,7 +237,7 @@ impl History {
         Ok(())
     }
 
-    fn record_increment(&mut self, delta: i64) -> Result<(), InputError> {
+    fn add_to_increment_sum(&mut self, delta: i64) -> Result<(), InputError> {
         self.abs_increment_sum = self.abs_increment_sum.saturating_add(delta.unsigned_abs());
         if self.abs_increment_sum > ABS_INCREMENT_SUM_MAX {
             let cause = "the sizes of all increments add up to more than 2^61";

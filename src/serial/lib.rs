@@ -58,6 +58,6 @@ mod writer_chain;
 pub use anomaly::{Anomaly, Kind, TxnRef};
 pub use file::Header;
 pub use history::{History, InputError, Summary};
-pub use model::{Config, Flaw, Workload, generate};
+pub use model::{Config, PlantedDatabaseBug, Workload, generate};
 pub use transaction::{Operation, Outcome, Transaction, Value};
-pub use verdict::{Verdict, check, check_with_effort};
+pub use verdict::{Verdict, check, check_with_search_budget};

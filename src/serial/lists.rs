@@ -1,11 +1,11 @@
 //! Lists that only grow. The longest read of a list gives the order of its appends, and every other read
 //! must be a prefix of it.
 
-use crate::accesses::{Accesses, KeyEffect, ValueOrigin, index_to_state, state_to_index};
+use crate::accesses::{Accesses, KeyEffect, ValueOrigin, index_to_key_state, key_state_to_index};
 use crate::anomaly::{Findings, Kind};
 use crate::graph::{Dependency, GraphBuilder};
 use crate::history::{History, InternedOp, KeyType};
-use crate::writer_chain::{self, WriterChain};
+use crate::writer_chain::{self, OrderedKeyWriters};
 
 #[derive(Clone, Copy, Default)]
 struct ListRead<'a> {
@@ -25,7 +25,7 @@ struct AppendedElement {
 /// Checks the reads of list keys. It keeps each list's longest read, which reveals the order of its appends.
 pub(crate) struct ListChecker<'a> {
     /// The longest read of each key; empty for keys that are not lists.
-    longest_reads: Vec<ListRead<'a>>,
+    longest_list_read_by_key: Vec<ListRead<'a>>,
 }
 
 impl<'a> ListChecker<'a> {
@@ -54,22 +54,26 @@ impl<'a> ListChecker<'a> {
         }
         for (key, read) in longest.iter().enumerate() {
             if is_valid[key] && history.keys[key].kind == KeyType::List {
-                check_atomic(accesses, key, read.elements, findings);
+                check_appends_are_atomic(accesses, key, read.elements, findings);
                 for &item in read.elements {
                     let writer = look_up_element(accesses, item).writer;
                     accesses.is_committed[writer] = true;
                 }
             }
         }
-        Self { longest_reads: longest }
+        Self { longest_list_read_by_key: longest }
     }
 
-    /// Adds the dependency edges for the list `key`. They order all accesses except unread appends, whose order is
-    /// irrelevant.
-    pub(crate) fn add_edges(&self, accesses: &Accesses<'_>, key: usize, graph: &mut GraphBuilder) {
-        let elements = self.longest_reads[key].elements;
+    /// Adds graph edges that order the transactions on the list `key`. Appends that no read saw may be in any order.
+    pub(crate) fn add_dependency_edges(
+        &self,
+        accesses: &Accesses<'_>,
+        key: usize,
+        graph: &mut GraphBuilder,
+    ) {
+        let elements = self.longest_list_read_by_key[key].elements;
         let placed = (0..).zip(elements.iter().map(|&item| look_up_element(accesses, item)));
-        let mut chain: WriterChain =
+        let mut chain: OrderedKeyWriters =
             placed.filter(|(_, it)| it.index_in_txn == 0).map(|(at, it)| (at, it.writer)).collect();
         let mut seen: Vec<usize> = chain.iter().map(|&(_, writer)| writer).collect();
         seen.sort_unstable();
@@ -79,15 +83,15 @@ impl<'a> ListChecker<'a> {
             if !accesses.is_committed[writer] || seen.binary_search(&writer).is_ok() {
                 continue;
             }
-            let end = index_to_state(elements.len());
+            let end = index_to_key_state(elements.len());
             if access.observed == Some(end) {
                 chain.push((end, writer));
             } else {
-                let junction = *end_node.get_or_insert_with(|| graph.add_junction());
-                graph.add_edge(junction, writer, Dependency::FromJunction, key);
+                let junction = *end_node.get_or_insert_with(|| graph.add_auxiliary_node());
+                graph.add_edge(junction, writer, Dependency::FromAuxiliaryNode, key);
             }
         }
-        writer_chain::add_edges(accesses, key, &chain, end_node, graph);
+        writer_chain::add_dependency_edges(accesses, key, &chain, end_node, graph);
     }
 }
 
@@ -95,7 +99,7 @@ fn list_reads(history: &History) -> impl Iterator<Item = ListRead<'_>> {
     (0..history.records.len()).flat_map(move |reader| {
         history.steps_of(reader).iter().filter_map(move |step| match &step.action {
             InternedOp::ReadList(range) => {
-                Some(ListRead { reader, key: step.key, elements: history.list_contents(range) })
+                Some(ListRead { reader, key: step.key, elements: history.list_elements_in(range) })
             }
             _ => None,
         })
@@ -128,8 +132,8 @@ fn check_elements(
     sorted.sort_unstable();
     if let Some(pair) = sorted.windows(2).find(|pair| pair[0] == pair[1]) {
         findings.add(Kind::Duplicate, |names| {
-            let (reader, key) = (names.transaction(reader), names.key(key));
-            let writer = names.transaction(look_up_element(accesses, pair[0]).writer);
+            let (reader, key) = (names.txn_label(reader), names.key_label(key));
+            let writer = names.txn_label(look_up_element(accesses, pair[0]).writer);
             let item = names.format_value(pair[0] as usize);
             format!("{reader} read {item} twice in {key}, but {writer} appended it once.")
         });
@@ -144,8 +148,8 @@ fn check_elements(
         (Kind::PartlyApplied, "are there only in part")
     };
     findings.add(kind, |names| {
-        let (reader, key) = (names.transaction(reader), names.key(key));
-        let writer = names.transaction(torn.writer);
+        let (reader, key) = (names.txn_label(reader), names.key_label(key));
+        let writer = names.txn_label(torn.writer);
         format!("{reader} read {key}, and the appends of {writer} {flaw}.")
     });
     false
@@ -170,25 +174,25 @@ fn first_interleaved_append(accesses: &Accesses<'_>, elements: &[u32]) -> Option
 }
 
 /// Checks that no reader saw only some of another transaction's appends to the list.
-fn check_atomic(
+fn check_appends_are_atomic(
     accesses: &Accesses<'_>,
     key: usize,
     elements: &[u32],
     findings: &mut Findings<'_>,
 ) {
     for access in accesses.of_key(key) {
-        let Some(&item) = access.observed.and_then(|it| elements[..state_to_index(it)].last())
+        let Some(&item) = access.observed.and_then(|it| elements[..key_state_to_index(it)].last())
         else {
             continue;
         };
         let last = look_up_element(accesses, item);
         if last.writer == access.transaction {
-            access.report_future_read(findings);
+            access.report_read_before_write(findings);
         } else if last.index_in_txn + 1 < last.append_count {
             findings.add(Kind::IntermediateRead, |names| {
-                let (reader, key) = (names.transaction(access.transaction), names.key(key));
+                let (reader, key) = (names.txn_label(access.transaction), names.key_label(key));
                 let (writer, item) =
-                    (names.transaction(last.writer), names.format_value(item as usize));
+                    (names.txn_label(last.writer), names.format_value(item as usize));
                 format!(
                     "{reader} read {key} up to {item}, but {writer} appended that and more at once."
                 )
@@ -201,9 +205,9 @@ fn report_divergence(read: &ListRead<'_>, longer: &ListRead<'_>, findings: &mut 
     findings.add(Kind::DivergentList, |names| {
         let same = read.elements.iter().zip(longer.elements).take_while(|(a, b)| a == b).count();
         let [one, other] = [read, longer].map(|it| {
-            let reader = names.transaction(it.reader);
+            let reader = names.txn_label(it.reader);
             format!("{reader} read {}", names.format_value(it.elements[same] as usize))
         });
-        format!("At index {same} of {}, {one} and {other}.", names.key(read.key))
+        format!("At index {same} of {}, {one} and {other}.", names.key_label(read.key))
     });
 }

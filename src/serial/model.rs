@@ -24,7 +24,7 @@ pub struct Config {
     /// How many of a thousand transactions fail.
     pub failed_per_mille: u32,
     /// The bug to plant in the model database, if any.
-    pub flaw: Option<Flaw>,
+    pub planted_bug: Option<PlantedDatabaseBug>,
     /// The random seed. Equal parameters give equal histories.
     pub seed: u64,
 }
@@ -32,15 +32,14 @@ pub struct Config {
 impl Config {
     /// A correct database with a few clients and keys, which answers every transaction.
     pub const fn new(workload: Workload, transaction_count: usize, seed: u64) -> Self {
-        let (unknown_per_mille, failed_per_mille, flaw) = (0, 0, None);
         Self {
             workload,
             transaction_count,
             client_count: 4,
             key_count: 4,
-            unknown_per_mille,
-            failed_per_mille,
-            flaw,
+            unknown_per_mille: 0,
+            failed_per_mille: 0,
+            planted_bug: None,
             seed,
         }
     }
@@ -65,15 +64,15 @@ pub enum Workload {
 /// A bug that can be planted in the model database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Flaw {
+pub enum PlantedDatabaseBug {
     /// Executes a transaction key by key, interleaved with other transactions.
-    SplitByKey,
+    NonAtomicAcrossKeys,
     /// Executes a transaction operation by operation, interleaved with other transactions.
-    SplitByOperation,
+    InterleavesTransactions,
     /// Reads from a snapshot, and fails a transaction whose written keys have changed since.
     SnapshotIsolation,
     /// Transactions read from a snapshot, and commit without checking for write conflicts.
-    UncheckedSnapshot,
+    NoWriteConflictCheck,
     /// Answers read-only transactions from a lagging replica.
     StaleReplica,
     /// Sometimes executes a transaction twice.
@@ -90,7 +89,7 @@ pub fn generate(config: &Config) -> impl Iterator<Item = Transaction> + use<> {
         config: config.clone(),
         random: Rng::with_seed(config.seed),
         now: 0,
-        started_count: 0,
+        started_txn_count: 0,
         last_value: 0,
         store: Store::new(),
         replica: Store::new(),
@@ -109,7 +108,7 @@ struct ModelDatabase {
     config: Config,
     random: Rng,
     now: u64,
-    started_count: usize,
+    started_txn_count: usize,
     last_value: i64,
     store: Store,
     replica: Store,
@@ -135,13 +134,15 @@ impl ModelDatabase {
                 self.delayed_txns.swap_remove(self.random.usize(..self.delayed_txns.len()));
             execute_all(&mut self.store, &mut operations);
         }
-        if self.config.flaw == Some(Flaw::StaleReplica) && self.random.u8(..20) == 0 {
+        if self.config.planted_bug == Some(PlantedDatabaseBug::StaleReplica)
+            && self.random.u8(..20) == 0
+        {
             self.replica = self.store.clone();
         }
         let client = self.random.usize(..self.open_txns.len());
         let Some(mut running) = self.open_txns[client].take() else {
-            self.open_txns[client] =
-                (self.started_count < self.config.transaction_count).then(|| self.begin(client));
+            self.open_txns[client] = (self.started_txn_count < self.config.transaction_count)
+                .then(|| self.begin(client));
             return None;
         };
         let Some(batch) = running.batches.pop() else {
@@ -153,9 +154,9 @@ impl ModelDatabase {
     }
 
     fn begin(&mut self, client: usize) -> OpenTxn {
-        self.started_count += 1;
+        self.started_txn_count += 1;
         let operations = self.random_operations();
-        let Config { unknown_per_mille, failed_per_mille, flaw, .. } = self.config;
+        let Config { unknown_per_mille, failed_per_mille, planted_bug, .. } = self.config;
         let outcome = match self.random.u32(..1_000) {
             draw if draw < unknown_per_mille => Outcome::Unknown,
             draw if draw - unknown_per_mille < failed_per_mille => Outcome::Failed,
@@ -163,9 +164,9 @@ impl ModelDatabase {
         };
         let mut batches: BTreeMap<(Option<&Value>, usize), Vec<usize>> = BTreeMap::new();
         for (at, operation) in operations.iter().enumerate() {
-            let piece = match flaw {
-                Some(Flaw::SplitByKey) => (Some(operation.key()), 0),
-                Some(Flaw::SplitByOperation) => (None, at),
+            let piece = match planted_bug {
+                Some(PlantedDatabaseBug::NonAtomicAcrossKeys) => (Some(operation.key()), 0),
+                Some(PlantedDatabaseBug::InterleavesTransactions) => (None, at),
                 _ => (None, 0),
             };
             batches.entry(piece).or_default().push(at);
@@ -175,11 +176,12 @@ impl ModelDatabase {
             self.delayed_txns.push(operations.clone());
         }
         if outcome == Outcome::Unknown
-            || outcome == Outcome::Failed && flaw != Some(Flaw::NoRollback)
+            || outcome == Outcome::Failed && planted_bug != Some(PlantedDatabaseBug::NoRollback)
         {
             batches.clear();
         }
-        let has_snapshot = matches!(flaw, Some(Flaw::SnapshotIsolation | Flaw::UncheckedSnapshot));
+        let has_snapshot = planted_bug == Some(PlantedDatabaseBug::SnapshotIsolation)
+            || planted_bug == Some(PlantedDatabaseBug::NoWriteConflictCheck);
         let client = i64::try_from(client).expect("an index into memory");
         let transaction = Transaction::new(client, self.now..=self.now, outcome, operations);
         OpenTxn { transaction, batches, snapshot: has_snapshot.then(|| self.store.clone()) }
@@ -187,19 +189,19 @@ impl ModelDatabase {
 
     fn execute_batch(&mut self, running: &mut OpenTxn, batch: &[usize]) {
         let Transaction { operations, outcome, .. } = &mut running.transaction;
-        let (flaw, bug_fires) = (self.config.flaw, self.random.u8(..8) == 0);
+        let (flaw, bug_fires) = (self.config.planted_bug, self.random.u8(..8) == 0);
         if let Some(snapshot) = &mut running.snapshot {
             let mut written = operations.iter().filter(|it| !is_read(it)).map(Operation::key);
             let conflicts = written.any(|key| snapshot.get(key) != self.store.get(key));
-            if conflicts && flaw == Some(Flaw::SnapshotIsolation) {
+            if conflicts && flaw == Some(PlantedDatabaseBug::SnapshotIsolation) {
                 *outcome = Outcome::Failed;
             } else {
                 execute_all(&mut self.store, operations);
                 execute_all(snapshot, operations);
             }
-        } else if flaw == Some(Flaw::StaleReplica) && operations.iter().all(is_read) {
+        } else if flaw == Some(PlantedDatabaseBug::StaleReplica) && operations.iter().all(is_read) {
             execute_all(&mut self.replica, operations);
-        } else if flaw == Some(Flaw::LosesLastOperation) && bug_fires {
+        } else if flaw == Some(PlantedDatabaseBug::LosesLastOperation) && bug_fires {
             let mut kept = operations[..operations.len() - 1].to_vec();
             execute_all(&mut self.store.clone(), operations);
             execute_all(&mut self.store, &mut kept);
@@ -207,7 +209,7 @@ impl ModelDatabase {
             for &at in batch {
                 execute_operation(&mut self.store, &mut operations[at]);
             }
-            if flaw == Some(Flaw::ExecutesTwice) && bug_fires {
+            if flaw == Some(PlantedDatabaseBug::ExecutesTwice) && bug_fires {
                 execute_all(&mut self.store, &mut operations.clone());
             }
         }

@@ -10,19 +10,19 @@
 //! All of the earlier version then precede the later one's writer. The last two rules can hold for
 //! quadratically many pairs, so only the closest pairs get edges. The search enforces the rest.
 
-use crate::accesses::{Access, Accesses, ValueOrigin, state_to_index};
+use crate::accesses::{Access, Accesses, ValueOrigin, key_state_to_index};
 use crate::anomaly::Findings;
-use crate::graph::{Dependency, GraphBuilder, OrderEvidence};
+use crate::graph::{Dependency, GraphBuilder, WriteOrderEvidence};
 use crate::history::{KeyType, to_u32};
 
 /// Reports reads of `key` whose value has no valid writer. Marks the sole writer of a read value as committed.
 pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
     for &index in &accesses.by_key[key] {
         let read = accesses.all[index];
-        let Some(item) = read.observed.map(state_to_index) else { continue };
+        let Some(item) = read.observed.map(key_state_to_index) else { continue };
         match accesses.value_origins[item] {
             ValueOrigin::OneWriter { access, .. } if access == index => {
-                read.report_future_read(findings);
+                read.report_read_before_write(findings);
             }
             ValueOrigin::OneWriter { access, .. } => {
                 accesses.is_committed[accesses.all[access].transaction] = true;
@@ -33,21 +33,22 @@ pub(crate) fn check_reads(accesses: &mut Accesses<'_>, key: usize, findings: &mu
 }
 
 /// Adds to `graph` the dependencies that follow from reads and writes of all register keys.
-pub(crate) fn add_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
+pub(crate) fn add_dependency_edges(accesses: &Accesses<'_>, graph: &mut GraphBuilder) {
     let keys = accesses.history.keys.iter().enumerate();
-    let version_by_access = vec![0; accesses.all.len()];
-    let mut versions = RegisterVersions { accesses, graph, all: Vec::new(), version_by_access };
+    let version_index_by_write = vec![0; accesses.all.len()];
+    let mut versions =
+        RegisterVersions { accesses, graph, versions: Vec::new(), version_index_by_write };
     for (key, _) in keys.filter(|(_, key)| key.kind == KeyType::Register) {
         let initial = versions.add_writers(key);
         versions.add_readers(key, initial);
-        for written in initial + 1..versions.all.len() {
+        for written in initial + 1..versions.versions.len() {
             versions.add_edge(initial, written, None);
         }
         versions.order_by_later_writes(initial + 1);
         versions.order_by_later_reads(initial + 1);
     }
     for &reader in &accesses.txns_by_end {
-        versions.order_by_snapshot(reader);
+        versions.order_writes_by_atomicity(reader);
     }
 }
 
@@ -63,36 +64,36 @@ struct RegisterVersion {
     /// The start time of the transaction that wrote this version.
     writer_start: u64,
     /// The end time and index of the first transaction to end among this value's writer and readers.
-    earliest_end: (u64, usize),
-    /// The start time and index of the last transaction to start among this value's writer and readers.
-    latest_start: (u64, usize),
+    earliest_txn_end: (u64, usize),
+    /// Of the transactions that wrote or read this value, the one that started last: its start time and index.
+    latest_txn_start: (u64, usize),
 }
 
 struct RegisterVersions<'a> {
     accesses: &'a Accesses<'a>,
     graph: &'a mut GraphBuilder,
     /// The versions of all keys processed so far: each key's initial version, then the rest by writer start time.
-    all: Vec<RegisterVersion>,
+    versions: Vec<RegisterVersion>,
     /// For each access that is a committed write, the index of its version in `all`.
-    version_by_access: Vec<u32>,
+    version_index_by_write: Vec<u32>,
 }
 
 impl RegisterVersions<'_> {
     /// Adds the initial version of `key`, and one for each committed write. Returns the index of the initial version.
     fn add_writers(&mut self, key: usize) -> usize {
-        let (accesses, initial) = (self.accesses, self.all.len());
+        let (accesses, initial) = (self.accesses, self.versions.len());
         let blank = || RegisterVersion { key, ..RegisterVersion::default() };
-        self.all.push(blank());
+        self.versions.push(blank());
         for &index in &accesses.by_key[key] {
             let Access { transaction, effect, .. } = accesses.all[index];
             if effect.is_some() && accesses.is_committed[transaction] {
                 let record = &accesses.history.records[transaction];
-                self.version_by_access[index] = to_u32(self.all.len());
-                self.all.push(RegisterVersion {
+                self.version_index_by_write[index] = to_u32(self.versions.len());
+                self.versions.push(RegisterVersion {
                     writer: Some(transaction),
                     writer_start: record.start,
-                    earliest_end: (record.deadline(), transaction),
-                    latest_start: (record.start, transaction),
+                    earliest_txn_end: (record.deadline(), transaction),
+                    latest_txn_start: (record.start, transaction),
                     ..blank()
                 });
             }
@@ -105,21 +106,21 @@ impl RegisterVersions<'_> {
         let mut reads: Vec<(&Access, usize)> = Vec::new();
         for access in accesses.of_key(key) {
             let is_initial =
-                |found| accesses.value_origins[state_to_index(found)] == ValueOrigin::Initial;
+                |found| accesses.value_origins[key_state_to_index(found)] == ValueOrigin::Initial;
             let absence = access.observed.is_some_and(is_initial).then_some(initial);
             reads.extend(self.version_read_by(access).or(absence).map(|version| (access, version)));
         }
         for &(access, version) in reads.iter().filter(|(access, _)| access.effect.is_some()) {
-            self.all[version].next_writer = Some(access.transaction);
+            self.versions[version].next_writer = Some(access.transaction);
         }
         for (access, version) in reads {
             let (reader, version, graph) =
-                (access.transaction, &mut self.all[version], &mut *self.graph);
+                (access.transaction, &mut self.versions[version], &mut *self.graph);
             let record = &accesses.history.records[reader];
-            version.earliest_end = version.earliest_end.min((record.end, reader));
-            version.latest_start = version.latest_start.max((record.start, reader));
+            version.earliest_txn_end = version.earliest_txn_end.min((record.end, reader));
+            version.latest_txn_start = version.latest_txn_start.max((record.start, reader));
             let end = *version.after_readers_node.get_or_insert_with(|| {
-                let end = graph.add_junction();
+                let end = graph.add_auxiliary_node();
                 if let Some(writer) = version.writer {
                     graph.add_edge(writer, end, Dependency::WriteWrite, key);
                 }
@@ -138,52 +139,52 @@ impl RegisterVersions<'_> {
     /// Returns the index of the version that `access` read, if it read a register value with a single writer.
     fn version_read_by(&self, access: &Access) -> Option<usize> {
         let is_register = self.accesses.history.keys[access.key].kind == KeyType::Register;
-        match self.accesses.value_origins[state_to_index(access.observed.filter(|_| is_register)?)]
-        {
-            ValueOrigin::OneWriter { access, .. } => Some(self.version_by_access[access] as usize),
-            _ => None,
-        }
+        let value_id = key_state_to_index(access.observed.filter(|_| is_register)?);
+        let origin = self.accesses.value_origins[value_id];
+        let ValueOrigin::OneWriter { access, .. } = origin else { return None };
+        Some(self.version_index_by_write[access] as usize)
     }
 
-    /// Adds an edge from each version in `all[first..]` to one later write: the earliest observed of the writes that
-    /// began after the version was observed.
+    /// Adds real-time ordering edges for `versions[first..]`. Among the writes that began after a
+    /// version was first seen, the edge goes to the one that was itself seen first.
     fn order_by_later_writes(&mut self, first: usize) {
-        let mut soonest: Vec<usize> = (first..self.all.len()).collect();
+        let mut soonest: Vec<usize> = (first..self.versions.len()).collect();
+        let first_seen = |version: usize| self.versions[version].earliest_txn_end;
         for at in (1..soonest.len()).rev() {
-            if self.all[soonest[at]].earliest_end < self.all[soonest[at - 1]].earliest_end {
+            if first_seen(soonest[at]) < first_seen(soonest[at - 1]) {
                 soonest[at - 1] = soonest[at];
             }
         }
-        for earlier in first..self.all.len() {
-            let (time, ended) = self.all[earlier].earliest_end;
-            let next = self.all[first..].partition_point(|it| it.writer_start <= time);
+        for earlier in first..self.versions.len() {
+            let (time, ended) = self.versions[earlier].earliest_txn_end;
+            let next = self.versions[first..].partition_point(|it| it.writer_start <= time);
             // A written value that was never read needs no edge, because the real-time edges already imply the order.
-            if let Some(&later) =
-                soonest.get(next).filter(|_| self.all[earlier].after_readers_node.is_some())
-            {
-                let later_txn = self.all[later].writer.expect("a written version");
-                let evidence = OrderEvidence::RealTime { earlier_txn: ended, later_txn };
+            let was_read = self.versions[earlier].after_readers_node.is_some();
+            if was_read && let Some(&later) = soonest.get(next) {
+                let later_txn = self.versions[later].writer.expect("a written version");
+                let evidence = WriteOrderEvidence::RealTime { earlier_txn: ended, later_txn };
                 self.add_edge(earlier, later, Some(evidence));
             }
         }
     }
 
-    /// Orders each version in `all[first..]` after the concurrent writes that ended before its last read began.
+    /// Infers write order for `versions[first..]`: if a value was still read after a concurrent write had ended, that
+    /// write must have come before the value's own.
     fn order_by_later_reads(&mut self, first: usize) {
-        let mut by_end: Vec<usize> = (first..self.all.len()).collect();
-        by_end.sort_by_key(|&version| self.all[version].earliest_end);
-        for later in first..self.all.len() {
-            let RegisterVersion {
-                writer_start, earliest_end, latest_start: (time, later_txn), ..
-            } = self.all[later];
+        let mut by_end: Vec<usize> = (first..self.versions.len()).collect();
+        by_end.sort_by_key(|&version| self.versions[version].earliest_txn_end);
+        for later in first..self.versions.len() {
+            let RegisterVersion { writer_start, earliest_txn_end, .. } = self.versions[later];
+            let (time, later_txn) = self.versions[later].latest_txn_start;
             let ended_before =
-                |time| by_end.partition_point(|&it| self.all[it].earliest_end.0 < time);
+                |time| by_end.partition_point(|&it| self.versions[it].earliest_txn_end.0 < time);
             let ended_between = &by_end[ended_before(writer_start)..ended_before(time)];
-            for &earlier in ended_between.iter().take(COMPARED_WRITES_MAX) {
-                // Skip writes that began after `later` was seen: those show up as a stale read, which has a simpler cycle.
-                if self.all[earlier].writer_start <= earliest_end.0 {
-                    let ended = self.all[earlier].earliest_end.1;
-                    let evidence = OrderEvidence::RealTime { earlier_txn: ended, later_txn };
+            for &earlier in ended_between.iter().take(WRITES_COMPARED_PER_READ_MAX) {
+                // Skip a write that began after the value `later` was already visible. Reading `later` after such a
+                // write is reported as a stale read instead, whose dependency cycle is easier to understand.
+                if self.versions[earlier].writer_start <= earliest_txn_end.0 {
+                    let ended = self.versions[earlier].earliest_txn_end.1;
+                    let evidence = WriteOrderEvidence::RealTime { earlier_txn: ended, later_txn };
                     self.add_edge(earlier, later, Some(evidence));
                 }
             }
@@ -192,36 +193,37 @@ impl RegisterVersions<'_> {
 
     /// Infers the order of writes from atomicity: a reader that saw one write of a transaction saw its other writes
     /// too, or later ones.
-    fn order_by_snapshot(&mut self, reader: usize) {
+    fn order_writes_by_atomicity(&mut self, reader: usize) {
         let accesses = self.accesses;
         let reads = accesses.of_transaction(reader);
         let versions = reads.iter().filter_map(|access| self.version_read_by(access));
-        let mut sources: Vec<usize> = versions.filter_map(|it| self.all[it].writer).collect();
+        let mut sources: Vec<usize> = versions.filter_map(|it| self.versions[it].writer).collect();
         sources.sort_unstable();
         sources.dedup();
         let writes = sources.into_iter().flat_map(|source| accesses.index_range(source));
-        for index in writes.take(reads.len() * COMPARED_WRITES_MAX) {
+        for index in writes.take(reads.len() * WRITES_COMPARED_PER_READ_MAX) {
             let write = &accesses.all[index];
             if write.effect.is_some()
                 && let Ok(at) = reads.binary_search_by_key(&write.key, |read| read.key)
                 && let Some(later) = self.version_read_by(&reads[at])
                 && accesses.history.records[write.transaction].deadline()
-                    >= self.all[later].writer_start
+                    >= self.versions[later].writer_start
             {
-                let evidence = OrderEvidence::ConsistentRead { reader };
-                self.add_edge(self.version_by_access[index] as usize, later, Some(evidence));
+                let evidence = WriteOrderEvidence::ConsistentRead { reader };
+                self.add_edge(self.version_index_by_write[index] as usize, later, Some(evidence));
             }
         }
     }
 
-    fn add_edge(&mut self, earlier: usize, later: usize, evidence: Option<OrderEvidence>) {
-        let (version, writer) = (&self.all[earlier], self.all[later].writer);
-        // Skip a writer that read the earlier version: it has its edges already, and another would create a false cycle.
+    fn add_edge(&mut self, earlier: usize, later: usize, evidence: Option<WriteOrderEvidence>) {
+        let (version, writer) = (&self.versions[earlier], self.versions[later].writer);
+        // If the later writer itself read the earlier value, the graph already orders the two. An edge from that
+        // value's readers would lead from the writer to itself, a false cycle.
         if earlier == later || version.next_writer == writer {
             return;
         }
         let (from, dependency) = match (version.after_readers_node, version.writer) {
-            (Some(end), _) => (end, Dependency::FromJunction),
+            (Some(end), _) => (end, Dependency::FromAuxiliaryNode),
             (None, Some(writer)) => (writer, Dependency::WriteWrite),
             (None, None) => return,
         };
@@ -232,4 +234,4 @@ impl RegisterVersions<'_> {
     }
 }
 
-const COMPARED_WRITES_MAX: usize = 32;
+const WRITES_COMPARED_PER_READ_MAX: usize = 32;

@@ -7,9 +7,9 @@ use crate::transaction::Outcome;
 /// A key's value. The key's type decides which field is used.
 #[derive(Clone, Default)]
 struct KeyState {
-    list: Vec<u32>,
-    register: Option<usize>,
-    counter: i64,
+    list_elements: Vec<u32>,
+    register_value_id: Option<usize>,
+    counter_value: i64,
 }
 
 /// Whether `order` shows that `history` is strictly serializable.
@@ -39,18 +39,18 @@ pub(crate) fn is_valid_order(history: &History, order: &[usize]) -> bool {
 fn replay_action(history: &History, key: usize, action: &InternedOp, state: &mut KeyState) -> bool {
     let key = &history.keys[key];
     match action {
-        InternedOp::Append(item) => state.list.push(to_u32(*item)),
-        InternedOp::Write(item) => state.register = Some(*item),
+        InternedOp::Append(item) => state.list_elements.push(to_u32(*item)),
+        InternedOp::Write(item) => state.register_value_id = Some(*item),
         InternedOp::Increment { by, result } => {
-            state.counter += by;
-            return result.is_none_or(|result| result == state.counter);
+            state.counter_value += by;
+            return result.is_none_or(|result| result == state.counter_value);
         }
-        InternedOp::ReadList(elements) => return state.list == history.list_contents(elements),
+        InternedOp::ReadList(read) => return state.list_elements == history.list_elements_in(read),
         InternedOp::Read(item) => {
             return match key.kind {
-                KeyType::List => state.list.is_empty(),
-                KeyType::Counter => history.counter_value(*item) == Some(state.counter),
-                _ => state.register.unwrap_or(key.nil_id) == *item,
+                KeyType::List => state.list_elements.is_empty(),
+                KeyType::Counter => history.counter_value(*item) == Some(state.counter_value),
+                _ => state.register_value_id.unwrap_or(key.absent_value_id) == *item,
             };
         }
     }

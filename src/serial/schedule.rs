@@ -1,6 +1,6 @@
 //! A partial serial order, which the search extends and truncates at its end.
 
-use crate::accesses::{Access, Accesses, KeyEffect, index_to_state, state_to_index};
+use crate::accesses::{Access, Accesses, KeyEffect, index_to_key_state, key_state_to_index};
 use crate::graph::Graph;
 use crate::history::{KeyType, to_u32};
 
@@ -16,8 +16,8 @@ pub(crate) enum AccessRole {
 pub(crate) enum BlockReason {
     /// A predecessor in the dependency graph is not yet in the serial order.
     Predecessor,
-    /// Another reader or writer (as given by the role) of this key must be ordered first.
-    Key(usize, AccessRole),
+    /// The transaction cannot come next, because another that reads or writes (see the role) this key must precede it.
+    EarlierKeyAccess(usize, AccessRole),
 }
 
 pub(crate) struct SerialOrder<'a> {
@@ -29,19 +29,20 @@ pub(crate) struct SerialOrder<'a> {
     /// Each key's state after the transactions that are in the serial order so far.
     pub(crate) key_states: Vec<i64>,
     /// A hash that identifies this search state: the set of graph nodes ordered so far, and the registers' values.
-    pub(crate) fingerprint: u128,
+    pub(crate) search_state_hash: u128,
     /// The work spent on building the serial order, which counts toward the search's step limit.
-    pub(crate) work_steps: u64,
+    pub(crate) search_steps_used: u64,
     /// For each graph node, the number of edges from nodes that are not yet in the serial order.
-    unplaced_in_edges: Vec<u32>,
-    /// For each value ID, the readers not yet in the serial order. A list's readers are counted under its `nil_id`.
+    remaining_in_degrees: Vec<u32>,
+    /// For each value ID, how many transactions that read the value are not in the serial order yet. All readers of a
+    /// list are counted under the ID of its key's absent value (`absent_value_id`).
     pending_readers: Vec<u32>,
     /// The previous key state for each write in the serial order so far, restored when backtracking.
     undo_log: Vec<i64>,
     /// Circular lists of the accesses not yet in the serial order, by start time: one for each key's readers and one
     /// for its writers. Each entry holds its previous and next member, and keeps both when it is unlinked, so that it
     /// can be relinked in constant time.
-    unplaced_lists: Vec<[u32; 2]>,
+    unplaced_access_lists: Vec<[u32; 2]>,
 }
 
 impl<'a> SerialOrder<'a> {
@@ -50,7 +51,7 @@ impl<'a> SerialOrder<'a> {
         let keys = &accesses.history.keys;
         let initial = keys.iter().map(|key| match key.kind {
             KeyType::List | KeyType::Counter => 0,
-            _ => index_to_state(key.nil_id),
+            _ => index_to_key_state(key.absent_value_id),
         });
         let members = 2 * (accesses.all.len() + keys.len());
         let in_edges = (0..graph.node_count).map(|node| to_u32(graph.predecessors(node).len()));
@@ -60,68 +61,66 @@ impl<'a> SerialOrder<'a> {
             placed_nodes: Vec::new(),
             is_placed: vec![false; graph.node_count],
             key_states: initial.collect(),
-            fingerprint: 0,
-            work_steps: 0,
-            unplaced_in_edges: in_edges.collect(),
+            search_state_hash: 0,
+            search_steps_used: 0,
+            remaining_in_degrees: in_edges.collect(),
             pending_readers: vec![0; accesses.history.values.len()],
             undo_log: Vec::new(),
-            unplaced_lists: (0..members).map(|member| [to_u32(member); 2]).collect(),
+            unplaced_access_lists: (0..members).map(|member| [to_u32(member); 2]).collect(),
         };
-        for &transaction in
-            accesses.txns_by_start.iter().filter(|&&it| may_explain_read(accesses, it))
-        {
+        let relevant = accesses.txns_by_start.iter().filter(|&&it| may_explain_read(accesses, it));
+        for &transaction in relevant {
             for index in accesses.index_range(transaction) {
                 for role in access_roles(&accesses.all[index]) {
                     let head = schedule.list_head_index(accesses.all[index].key, role);
-                    schedule.unplaced_lists[list_entry_index(index, role)] =
-                        [schedule.unplaced_lists[head][0], to_u32(head)];
+                    schedule.unplaced_access_lists[list_entry_index(index, role)] =
+                        [schedule.unplaced_access_lists[head][0], to_u32(head)];
                 }
-                schedule.mark_unplaced(index);
+                schedule.mark_access_unplaced(index);
             }
         }
-        let ready =
-            (0..graph.node_count).filter(|&node| schedule.unplaced_in_edges[node] == 0).collect();
+        let ready = (0..graph.node_count).filter(|&it| graph.predecessors(it).is_empty()).collect();
         schedule.place_safe_nodes(ready);
         schedule
     }
 
-    pub(crate) fn find_blocker(&self, transaction: usize) -> Option<BlockReason> {
-        if self.unplaced_in_edges[transaction] > 0 {
+    pub(crate) fn block_reason(&self, transaction: usize) -> Option<BlockReason> {
+        if self.remaining_in_degrees[transaction] > 0 {
             return Some(BlockReason::Predecessor);
         }
         self.accesses.of_transaction(transaction).iter().find_map(|access| {
             let (key, state) = (access.key, self.key_states[access.key]);
             if access.observed.is_some_and(|found| found != state) {
-                return Some(BlockReason::Key(key, AccessRole::Writer));
+                return Some(BlockReason::EarlierKeyAccess(key, AccessRole::Writer));
             }
             let spoils_a_read = match access.effect? {
                 KeyEffect::Write { .. } => {
                     let own_reads = u32::from(access.observed.is_some());
-                    self.accesses.state_never_recurs(key, state)
-                        && self.pending_readers[state_to_index(state)] > own_reads
+                    self.accesses.key_cannot_return_to_state(key, state)
+                        && self.pending_readers[key_state_to_index(state)] > own_reads
                 }
-                // The append is not known to have committed, so no read contains it, and all readers of the list must
-                // precede it.
+                // No read saw this append, or it would be known to have committed. So every read of the list must come
+                // first.
                 KeyEffect::Append { .. } if !self.accesses.is_committed[transaction] => {
-                    self.pending_readers[self.accesses.history.keys[key].nil_id] > 0
+                    self.pending_readers[self.accesses.history.keys[key].absent_value_id] > 0
                 }
                 _ => false,
             };
-            spoils_a_read.then_some(BlockReason::Key(key, AccessRole::Reader))
+            spoils_a_read.then_some(BlockReason::EarlierKeyAccess(key, AccessRole::Reader))
         })
     }
 
-    /// Returns whether the key's other readers, writers or both could be invalidated by ordering `access` first.
+    /// Returns which other users of the key (readers, writers) may no longer fit the serial order if `access` goes next.
     pub(crate) fn conflicting_roles(&self, access: &Access) -> &'static [AccessRole] {
-        // No conflict is possible if the value read never recurs: the graph orders its other readers first, and no
-        // writer can precede.
-        if access.observed.is_some_and(|found| self.accesses.state_never_recurs(access.key, found))
-        {
+        // If the key never holds the value read again, this access can safely go next: the dependency graph has already
+        // ordered that value's other readers before it, and no other writer can come first.
+        let never_recurs = |found| self.accesses.key_cannot_return_to_state(access.key, found);
+        if access.observed.is_some_and(never_recurs) {
             return &[];
         }
         match access.effect {
             None | Some(KeyEffect::Append { .. }) => &[],
-            Some(KeyEffect::Add { .. }) => &[AccessRole::Reader],
+            Some(KeyEffect::Increment { .. }) => &[AccessRole::Reader],
             Some(KeyEffect::Write { .. }) => &[AccessRole::Reader, AccessRole::Writer],
         }
     }
@@ -140,12 +139,13 @@ impl<'a> SerialOrder<'a> {
         role: AccessRole,
     ) -> impl Iterator<Item = &Access> {
         let head = self.list_head_index(key, role);
-        let next =
-            move |&at: &usize| Some(self.unplaced_lists[at][1] as usize).filter(|&it| it != head);
+        let links = &self.unplaced_access_lists;
+        let next = move |&at: &usize| Some(links[at][1] as usize).filter(|&it| it != head);
         std::iter::successors(next(&head), next).map(|member| &self.accesses.all[member / 2])
     }
 
-    /// Appends an unblocked transaction to the serial order, then all graph nodes whose position needs no search.
+    /// Appends a transaction whose dependencies are all in the serial order, followed by every graph node that can then
+    /// be appended without trying alternatives.
     pub(crate) fn place_transaction(&mut self, transaction: usize) {
         let mut ready = Vec::new();
         self.push_node(transaction, &mut ready);
@@ -157,15 +157,15 @@ impl<'a> SerialOrder<'a> {
         while self.placed_nodes.len() > length {
             let node = self.placed_nodes.pop().expect("longer than something");
             self.is_placed[node] = false;
-            self.fingerprint ^= hash128(2 * node);
+            self.search_state_hash ^= hash128(2 * node);
             for edge in self.graph.edges_from(node) {
-                self.unplaced_in_edges[edge.to()] += 1;
+                self.remaining_in_degrees[edge.to()] += 1;
             }
-            for index in self.access_range(node).rev() {
-                self.mark_unplaced(index);
+            for index in self.access_range_of_txn(node).rev() {
+                self.mark_access_unplaced(index);
                 if self.accesses.all[index].effect.is_some() {
                     let state = self.undo_log.pop().expect("one for each effect");
-                    self.set_state(&self.accesses.all[index], state);
+                    self.set_key_state(&self.accesses.all[index], state);
                 }
             }
         }
@@ -173,8 +173,8 @@ impl<'a> SerialOrder<'a> {
 
     fn place_safe_nodes(&mut self, mut ready: Vec<usize>) {
         while let Some(node) = ready.pop() {
-            if self.graph.is_junction(node)
-                || self.is_safe_to_place(node) && self.find_blocker(node).is_none()
+            if self.graph.is_auxiliary_node(node)
+                || self.is_safe_to_place(node) && self.block_reason(node).is_none()
             {
                 self.push_node(node, &mut ready);
             }
@@ -184,58 +184,59 @@ impl<'a> SerialOrder<'a> {
     fn push_node(&mut self, node: usize, ready: &mut Vec<usize>) {
         self.placed_nodes.push(node);
         self.is_placed[node] = true;
-        self.fingerprint ^= hash128(2 * node);
+        self.search_state_hash ^= hash128(2 * node);
         for edge in self.graph.edges_from(node) {
-            self.work_steps += 1;
-            self.unplaced_in_edges[edge.to()] -= 1;
-            if self.unplaced_in_edges[edge.to()] == 0 {
+            self.search_steps_used += 1;
+            self.remaining_in_degrees[edge.to()] -= 1;
+            if self.remaining_in_degrees[edge.to()] == 0 {
                 ready.push(edge.to());
             }
         }
-        for index in self.access_range(node) {
-            self.work_steps += 1;
-            self.mark_placed(index);
+        for index in self.access_range_of_txn(node) {
+            self.search_steps_used += 1;
+            self.mark_access_placed(index);
             let access = &self.accesses.all[index];
-            if let Some(state) = self.state_after(access) {
+            if let Some(state) = self.key_state_after_access(access) {
                 self.undo_log.push(self.key_states[access.key]);
-                self.set_state(access, state);
+                self.set_key_state(access, state);
             }
         }
     }
 
     /// Returns the key's state if `access` were executed next, or `None` if `access` only reads.
-    pub(crate) fn state_after(&self, access: &Access) -> Option<i64> {
+    pub(crate) fn key_state_after_access(&self, access: &Access) -> Option<i64> {
         Some(match access.effect? {
-            KeyEffect::Append { count } => self.key_states[access.key] + index_to_state(count),
-            KeyEffect::Write { value_id } => index_to_state(value_id),
-            KeyEffect::Add { delta } => self.key_states[access.key] + delta,
+            KeyEffect::Append { count } => self.key_states[access.key] + index_to_key_state(count),
+            KeyEffect::Write { value_id } => index_to_key_state(value_id),
+            KeyEffect::Increment { delta } => self.key_states[access.key] + delta,
         })
     }
 
-    fn set_state(&mut self, access: &Access, state: i64) {
+    fn set_key_state(&mut self, access: &Access, state: i64) {
         let old = std::mem::replace(&mut self.key_states[access.key], state);
         if matches!(access.effect, Some(KeyEffect::Write { .. })) {
-            self.fingerprint ^=
-                hash128(2 * state_to_index(old) + 1) ^ hash128(2 * state_to_index(state) + 1);
+            self.search_state_hash ^= hash128(2 * key_state_to_index(old) + 1)
+                ^ hash128(2 * key_state_to_index(state) + 1);
         }
     }
 
-    fn mark_unplaced(&mut self, index: usize) {
+    fn mark_access_unplaced(&mut self, index: usize) {
         for role in access_roles(&self.accesses.all[index]) {
-            let [previous, next] = self.unplaced_lists[list_entry_index(index, role)];
-            self.unplaced_lists[previous as usize][1] = to_u32(list_entry_index(index, role));
-            self.unplaced_lists[next as usize][0] = to_u32(list_entry_index(index, role));
+            let [previous, next] = self.unplaced_access_lists[list_entry_index(index, role)];
+            self.unplaced_access_lists[previous as usize][1] =
+                to_u32(list_entry_index(index, role));
+            self.unplaced_access_lists[next as usize][0] = to_u32(list_entry_index(index, role));
         }
         if let Some(item) = self.observed_value_id(index) {
             self.pending_readers[item] += 1;
         }
     }
 
-    fn mark_placed(&mut self, index: usize) {
+    fn mark_access_placed(&mut self, index: usize) {
         for role in access_roles(&self.accesses.all[index]) {
-            let [previous, next] = self.unplaced_lists[list_entry_index(index, role)];
-            self.unplaced_lists[previous as usize][1] = next;
-            self.unplaced_lists[next as usize][0] = previous;
+            let [previous, next] = self.unplaced_access_lists[list_entry_index(index, role)];
+            self.unplaced_access_lists[previous as usize][1] = next;
+            self.unplaced_access_lists[next as usize][0] = previous;
         }
         if let Some(item) = self.observed_value_id(index) {
             self.pending_readers[item] -= 1;
@@ -246,13 +247,13 @@ impl<'a> SerialOrder<'a> {
         let access = &self.accesses.all[index];
         let key = &self.accesses.history.keys[access.key];
         access.observed.map(|found| match key.kind {
-            KeyType::List | KeyType::Counter => key.nil_id,
-            _ => state_to_index(found),
+            KeyType::List | KeyType::Counter => key.absent_value_id,
+            _ => key_state_to_index(found),
         })
     }
 
-    fn access_range(&self, node: usize) -> std::ops::Range<usize> {
-        if self.graph.is_junction(node) { 0..0 } else { self.accesses.index_range(node) }
+    fn access_range_of_txn(&self, node: usize) -> std::ops::Range<usize> {
+        if self.graph.is_auxiliary_node(node) { 0..0 } else { self.accesses.index_range(node) }
     }
 
     fn list_head_index(&self, key: usize, role: AccessRole) -> usize {
@@ -260,13 +261,13 @@ impl<'a> SerialOrder<'a> {
     }
 }
 
-/// Whether a valid order may have to include `transaction`. With an unknown outcome it is needed only to explain a read
-/// of a non-unique value, because a read of a unique value would have marked it as committed.
+/// Whether the search must consider `transaction`: it committed, or its outcome is unknown and it wrote a value that is
+/// not unique. Had anyone read a unique value of it, it would already be marked as committed.
 fn may_explain_read(accesses: &Accesses<'_>, transaction: usize) -> bool {
     let is_anonymous = |access: &Access| match access.effect {
-        Some(KeyEffect::Add { .. }) => true,
+        Some(KeyEffect::Increment { .. }) => true,
         Some(KeyEffect::Write { value_id }) => {
-            !accesses.state_never_recurs(access.key, index_to_state(value_id))
+            !accesses.key_cannot_return_to_state(access.key, index_to_key_state(value_id))
         }
         _ => false,
     };
@@ -285,7 +286,5 @@ const fn list_entry_index(index: usize, role: AccessRole) -> usize {
 
 /// Hashes `number` to 128 pseudorandom bits. Two schedules' fingerprints collide with a probability of about 2^-128.
 fn hash128(number: usize) -> u128 {
-    let mut random =
-        fastrand::Rng::with_seed((number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    random.u128(..)
+    fastrand::Rng::with_seed((number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)).u128(..)
 }

@@ -44,71 +44,72 @@ enum Backtracking {
 
 struct SearchPass<'a> {
     backtracking: Backtracking,
-    schedule: SerialOrder<'a>,
+    serial_order: SerialOrder<'a>,
     candidate_finder: CandidateFinder,
-    /// The stack of backtracking points that led to the partial serial order in `schedule`.
-    decisions: Vec<ChoicePoint>,
+    /// The stack of backtracking points that led to the partial serial order in `serial_order`.
+    backtrack_stack: Vec<BacktrackPoint>,
     /// The fingerprints of the partial orders from which the search has backtracked.
     dead_ends: Set<u128>,
     /// The search's best progress: the longest prefix of `txns_by_end` that it has managed to order.
     longest_prefix: usize,
-    /// For each key, the value of `longest_prefix` when the key last blocked the search. Backjumping targets the keys
-    /// whose entry equals the current `longest_prefix`.
-    key_blocked_at: Vec<Option<usize>>,
+    /// For each key, the search's best depth (`longest_prefix`) when the key last kept a transaction from being placed.
+    /// When stuck, the search jumps back to choices about the keys that blocked it at its current best depth.
+    blocked_prefix_len_by_key: Vec<Option<usize>>,
 }
 
 /// A backtracking point, at which the search chose the next transaction of the serial order.
-struct ChoicePoint {
+struct BacktrackPoint {
     placed_node_count: usize,
     /// The position in `txns_by_end` of the first transaction that is not yet in the order.
-    first_unplaced: usize,
+    first_unplaced_txn: usize,
     /// The index of the next candidate transaction to try, if any. The candidates are recomputed when backtracking.
     next_candidate: Option<usize>,
 }
 
 impl<'a> SearchPass<'a> {
     fn new(accesses: &'a Accesses<'a>, graph: &'a Graph, backtracking: Backtracking) -> Self {
-        let schedule = SerialOrder::new(accesses, graph);
+        let serial_order = SerialOrder::new(accesses, graph);
         Self {
             backtracking,
-            candidate_finder: CandidateFinder::new(&schedule),
-            schedule,
-            decisions: Vec::new(),
+            candidate_finder: CandidateFinder::new(&serial_order),
+            serial_order,
+            backtrack_stack: Vec::new(),
             dead_ends: Set::default(),
             longest_prefix: 0,
-            key_blocked_at: vec![None; accesses.history.keys.len()],
+            blocked_prefix_len_by_key: vec![None; accesses.history.keys.len()],
         }
     }
 
     fn run(mut self, effort: u32) -> SearchResult {
-        let (accesses, graph) = (self.schedule.accesses, self.schedule.graph);
+        let (accesses, graph) = (self.serial_order.accesses, self.serial_order.graph);
         let stalled_max = STALLED_STEPS_MAX.saturating_mul(effort.into());
         let access_budget =
-            (STEPS_PER_ACCESS * accesses.all.len() as u64).saturating_mul(effort.into());
+            (SEARCH_STEPS_PER_ACCESS * accesses.all.len() as u64).saturating_mul(effort.into());
         let steps_max = stalled_max.saturating_add(access_budget);
         let (mut due, mut choice, mut steps_to_furthest) = (0, 0, 0);
         loop {
-            let is_placed = &self.schedule.is_placed;
+            let is_placed = &self.serial_order.is_placed;
             due += accesses.txns_by_end[due..].iter().take_while(|&&it| is_placed[it]).count();
             let Some(&transaction) = accesses.txns_by_end.get(due) else {
-                self.schedule.placed_nodes.retain(|&node| !graph.is_junction(node));
-                return SearchResult::OrderFound(self.schedule.placed_nodes);
+                self.serial_order.placed_nodes.retain(|&node| !graph.is_auxiliary_node(node));
+                return SearchResult::OrderFound(self.serial_order.placed_nodes);
             };
-            let steps = self.work_steps();
+            let steps = self.search_steps_used();
             if due > self.longest_prefix {
                 (self.longest_prefix, steps_to_furthest) = (due, steps);
             }
             if steps >= steps_max || steps - steps_to_furthest >= stalled_max {
                 return SearchResult::StepLimitReached(accesses.txns_by_end[self.longest_prefix]);
             }
-            let list = self.candidate_finder.find_candidates(&self.schedule, transaction);
-            let is_dead = self.dead_ends.contains(&self.schedule.fingerprint);
+            let list = self.candidate_finder.find_candidates(&self.serial_order, transaction);
+            let is_dead = self.dead_ends.contains(&self.serial_order.search_state_hash);
             if let Some(&chosen) = list.get(choice).filter(|_| !is_dead) {
                 let next_candidate = Some(choice + 1).filter(|&next| next < list.len());
-                let placed_node_count = self.schedule.placed_nodes.len();
-                let point = ChoicePoint { placed_node_count, first_unplaced: due, next_candidate };
-                self.decisions.push(point);
-                self.schedule.place_transaction(chosen);
+                let placed_node_count = self.serial_order.placed_nodes.len();
+                let point =
+                    BacktrackPoint { placed_node_count, first_unplaced_txn: due, next_candidate };
+                self.backtrack_stack.push(point);
+                self.serial_order.place_transaction(chosen);
                 choice = 0;
             } else if let Some(resumed) = self.backtrack() {
                 (due, choice) = resumed;
@@ -118,39 +119,39 @@ impl<'a> SearchPass<'a> {
         }
     }
 
-    /// Backtracks to a decision with an untried candidate. Returns its `first_unplaced` and the candidate's index.
+    /// Backtracks to a decision with an untried candidate. Returns its `first_unplaced_txn` and the candidate's index.
     fn backtrack(&mut self) -> Option<(usize, usize)> {
         let now = Some(self.longest_prefix);
         for &key in &self.candidate_finder.blocking_keys {
-            self.key_blocked_at[key] = now;
+            self.blocked_prefix_len_by_key[key] = now;
         }
         loop {
-            self.dead_ends.insert(self.schedule.fingerprint);
-            let ChoicePoint { placed_node_count, first_unplaced, next_candidate } =
-                self.decisions.pop()?;
-            let placed = self.schedule.placed_nodes[placed_node_count];
-            let chosen = self.schedule.accesses.of_transaction(placed);
-            self.schedule.truncate(placed_node_count);
-            let is_suspect = chosen.iter().any(|it| self.key_blocked_at[it.key] == now);
+            self.dead_ends.insert(self.serial_order.search_state_hash);
+            let BacktrackPoint { placed_node_count, first_unplaced_txn, next_candidate } =
+                self.backtrack_stack.pop()?;
+            let placed = self.serial_order.placed_nodes[placed_node_count];
+            let chosen = self.serial_order.accesses.of_transaction(placed);
+            self.serial_order.truncate(placed_node_count);
+            let is_suspect = chosen.iter().any(|it| self.blocked_prefix_len_by_key[it.key] == now);
             if is_suspect {
-                // Mark all of this transaction's keys as blocking, as an earlier choice on any of them may have forced
-                // this one.
+                // This transaction may have caused the dead end. An earlier choice on any of its keys may in turn have
+                // forced it, so make all its keys targets for backtracking.
                 for access in chosen {
-                    self.key_blocked_at[access.key] = now;
+                    self.blocked_prefix_len_by_key[access.key] = now;
                 }
             }
             if let Some(next_candidate) = next_candidate
                 && (is_suspect || self.backtracking == Backtracking::Chronological)
             {
-                return Some((first_unplaced, next_candidate));
+                return Some((first_unplaced_txn, next_candidate));
             }
         }
     }
 
-    fn work_steps(&self) -> u64 {
-        self.schedule.work_steps
-            + self.candidate_finder.work_steps
-            + STEPS_PER_DEAD_END * self.dead_ends.len() as u64
+    fn search_steps_used(&self) -> u64 {
+        self.serial_order.search_steps_used
+            + self.candidate_finder.search_steps_used
+            + SEARCH_STEPS_PER_DEAD_END * self.dead_ends.len() as u64
     }
 }
 
@@ -158,7 +159,7 @@ impl<'a> SearchPass<'a> {
 const STALLED_STEPS_MAX: u64 = 50_000_000;
 
 /// The search steps allowed per key access in the history, which keeps the search time linear.
-const STEPS_PER_ACCESS: u64 = 1_000;
+const SEARCH_STEPS_PER_ACCESS: u64 = 1_000;
 
-/// The search steps counted for each failed partial order that is cached, so the step limit also bounds memory.
-const STEPS_PER_DEAD_END: u64 = 50;
+/// How many search steps it costs to remember one dead end. This makes the step limit bound memory use too.
+const SEARCH_STEPS_PER_DEAD_END: u64 = 50;

@@ -1,7 +1,7 @@
 //! Runs the stages of the serializability check, and defines its result.
 
 use crate::accesses::Accesses;
-use crate::anomaly::{Anomaly, Findings, Kind, Labeler, TxnRef};
+use crate::anomaly::{Anomaly, Findings, Kind, TxnAndKeyLabeler, TxnRef};
 use crate::graph::{Graph, GraphBuilder};
 use crate::history::{History, KeyType};
 use crate::lists::ListChecker;
@@ -24,23 +24,23 @@ pub enum Verdict {
         /// A few examples of each kind of anomaly that was found; never empty.
         anomalies: Vec<Anomaly>,
         /// The number of anomalies found. There may be more, because the check ends with the first stage that finds any.
-        count: usize,
+        anomaly_count: usize,
     },
     /// Inconclusive: no anomaly was found, but the search hit its step limit before finding a valid serial order.
     #[non_exhaustive]
     Undecided {
         /// The transaction that the search was unable to add to the serial order.
-        stuck_at: TxnRef,
+        unplaceable_txn: TxnRef,
     },
 }
 
 /// Checks whether `history` is strictly serializable. The verdict is deterministic.
 pub fn check(history: &History) -> Verdict {
-    check_with_effort(history, 1)
+    check_with_search_budget(history, 1)
 }
 
 /// Like [`check`], but multiplies the search's step limit by `effort`. With 0, the search makes no guesses.
-pub fn check_with_effort(history: &History, effort: u32) -> Verdict {
+pub fn check_with_search_budget(history: &History, effort: u32) -> Verdict {
     let mut findings = Findings::new(history);
     let mut accesses = Accesses::new(history, &mut findings);
     let lists = ListChecker::check(&mut accesses, &mut findings);
@@ -63,13 +63,13 @@ pub fn check_with_effort(history: &History, effort: u32) -> Verdict {
         }
         SearchResult::NoValidOrder(furthest) => {
             findings.add(Kind::NoSerialOrder, |names| {
-                let furthest = names.transaction(furthest);
+                let furthest = names.txn_label(furthest);
                 format!("The search ruled out every order. None of them got past {furthest}.")
             });
             violation_verdict(findings)
         }
         SearchResult::StepLimitReached(furthest) => {
-            Verdict::Undecided { stuck_at: Labeler::new(history).txn_ref(furthest) }
+            Verdict::Undecided { unplaceable_txn: TxnAndKeyLabeler::new(history).txn_ref(furthest) }
         }
     }
 }
@@ -90,17 +90,17 @@ fn dependency_graph(accesses: &Accesses<'_>, lists: &ListChecker<'_>) -> Graph {
     let mut graph = GraphBuilder::new(accesses.history.records.len());
     for (number, key) in accesses.history.keys.iter().enumerate() {
         if key.kind == KeyType::List {
-            lists.add_edges(accesses, number, &mut graph);
+            lists.add_dependency_edges(accesses, number, &mut graph);
         } else if key.kind == KeyType::Counter {
-            let writers = writer_chain::infer_order(accesses, number);
-            writer_chain::add_edges(accesses, number, &writers, None, &mut graph);
+            let writers = writer_chain::infer_writer_order(accesses, number);
+            writer_chain::add_dependency_edges(accesses, number, &writers, None, &mut graph);
         }
     }
-    registers::add_edges(accesses, &mut graph);
-    graph.add_real_time(accesses);
+    registers::add_dependency_edges(accesses, &mut graph);
+    graph.add_real_time_edges(accesses);
     graph.finish()
 }
 
 fn violation_verdict(findings: Findings<'_>) -> Verdict {
-    Verdict::Violated { anomalies: findings.anomalies, count: findings.count }
+    Verdict::Violated { anomalies: findings.anomalies, anomaly_count: findings.count }
 }

@@ -5,24 +5,24 @@ use crate::anomaly::{Findings, Kind};
 use crate::graph::{Dependency, GraphBuilder};
 
 /// One key's writers whose order is known, as sorted `(key state before the write, transaction)` pairs.
-pub(crate) type WriterChain = Vec<(i64, usize)>;
+pub(crate) type OrderedKeyWriters = Vec<(i64, usize)>;
 
-/// Returns the writers of `key` that can be ordered, because each observed a prior state that never repeats.
-pub(crate) fn infer_order(accesses: &Accesses<'_>, key: usize) -> WriterChain {
+/// Returns the writers of `key` in order, including only those that first read a value that the key had just once.
+pub(crate) fn infer_writer_order(accesses: &Accesses<'_>, key: usize) -> OrderedKeyWriters {
     let writers = accesses.of_key(key).filter(|access| access.effect.is_some());
     let placed = writers.filter_map(|access| Some((access.observed?, access.transaction)));
-    let mut chain: WriterChain =
-        placed.filter(|&(state, _)| accesses.state_never_recurs(key, state)).collect();
+    let mut chain: OrderedKeyWriters =
+        placed.filter(|&(state, _)| accesses.key_cannot_return_to_state(key, state)).collect();
     chain.sort_unstable();
     chain
 }
 
 /// Reports lost updates: pairs of transactions that saw the same value of `key` and both changed it.
 pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: &mut Findings<'_>) {
-    for pair in infer_order(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
+    for pair in infer_writer_order(accesses, key).windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         findings.add(Kind::LostUpdate, |names| {
-            let (one, other) = (names.transaction(pair[0].1), names.transaction(pair[1].1));
-            let key = names.key(key);
+            let (one, other) = (names.txn_label(pair[0].1), names.txn_label(pair[1].1));
+            let key = names.key_label(key);
             format!("{one} and {other} both changed {key} from the same state, so neither saw the other.")
         });
     }
@@ -30,7 +30,7 @@ pub(crate) fn check_lost_updates(accesses: &Accesses<'_>, key: usize, findings: 
 
 /// Adds edges that order the writers of `chain`, and put each reader of `key` between two of them. The auxiliary node
 /// `end_node` follows them all.
-pub(crate) fn add_edges(
+pub(crate) fn add_dependency_edges(
     accesses: &Accesses<'_>,
     key: usize,
     chain: &[(i64, usize)],

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Args, Command};
 use sunstar_cli::access::AccessFlags;
-use sunstar_cli::parent_command;
+use sunstar_cli::command_with_subcommands;
 
 use super::config::{self, sources, synonyms};
 use super::node::{check, recover_password, recover_quorum, start};
@@ -63,7 +63,7 @@ pub(crate) fn command() -> Command {
     let about =
         "A linearizable, durable, sharded key-value server: thread-per-core, io_uring, Raft";
     let config_help = "Read settings from this TOML file; may also follow the command";
-    parent_command("sunstar", about)
+    command_with_subcommands("sunstar", about)
         .version(VERSION.as_str())
         .long_version(LONG_VERSION.as_str())
         .after_help(EXAMPLES)

@@ -7,13 +7,13 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
+use sunstar_cli::command_with_subcommands;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::parent_command;
 
 pub(super) fn command() -> Command {
     let shell = Arg::new("SHELL").required(true).value_parser(value_parser!(Shell));
     let directory = Arg::new("DIR").required(true).value_parser(value_parser!(PathBuf));
-    parent_command("generate", "Generate shell completions or man pages").subcommands([
+    command_with_subcommands("generate", "Generate shell completions or man pages").subcommands([
         Command::new("completions")
             .about("Print a completion script")
             .arg(shell.help("The shell that will load the script")),

@@ -56,10 +56,9 @@ pub fn main() -> ExitCode {
             Err(cause) => return Failure::usage(cause).report(),
         }
     }
+    let export_rdb = backup::export_rdb_for_sync_command;
     let done = match (name, matches.subcommand()) {
-        ("start", _) => {
-            node::start::run(file, matches, backup::export_for_sync, backup::BACKEND_FACTORY)
-        }
+        ("start", _) => node::start::run(file, matches, export_rdb, backup::BACKEND_FACTORY),
         ("dev", _) => dev::run(matches),
         ("put" | "append" | "get" | "delete", _) => Ok(keys::run(name, matches)),
         ("import", _) => migration::import(matches),

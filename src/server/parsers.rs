@@ -6,20 +6,22 @@ use std::path::Path;
 
 use sunstar_cli::byte_size;
 pub use sunstar_migration::{
-    log_commands, parse_cluster_nodes, parse_manifest_entries, parse_redis_replies, parse_redis_url,
+    parse_aof_commands, parse_cluster_nodes, parse_manifest_entries, parse_redis_replies,
+    parse_redis_url,
 };
 pub use sunstar_remote::http::parse_response as http_response;
 
 use super::config::cgroup::CgroupLimits;
 use super::config::layers::Layers;
-use super::config::machine::Machine;
+use super::config::machine::MachineResources;
 use super::config::{Config, cluster, cpu_list};
 
 /// Parses and reprints a configuration file, assuming a machine with four CPUs and 8 GiB.
 pub fn reprint_config(text: &str) -> Option<String> {
     let mut layers = Layers::new();
     layers.add_file(Path::new("sunstar.toml"), text).ok()?;
-    let machine = Machine { cpus: vec![0, 1, 2, 3], cpu_quota: None, memory_bytes: 8 << 30 };
+    let machine =
+        MachineResources { cpus: vec![0, 1, 2, 3], cpu_quota: None, memory_bytes: 8 << 30 };
     Some(Config::from_layers(&layers, &machine).ok()?.to_toml(&layers))
 }
 
@@ -29,12 +31,12 @@ pub fn reprint_size(text: &str) -> Option<String> {
 }
 
 /// Parses and reprints a list of CPUs.
-pub fn reprint_cpus(text: &str) -> Option<String> {
+pub fn reprint_cpu_list(text: &str) -> Option<String> {
     cpu_list::parse(text).ok().map(|cpus| cpu_list::format(&cpus))
 }
 
 /// Parses and reprints the value of `--initial-nodes`.
-pub fn reprint_nodes(text: &str) -> Option<String> {
+pub fn reprint_initial_nodes(text: &str) -> Option<String> {
     cluster::parse_initial_nodes(text).ok().map(|nodes| cluster::format_nodes(&nodes))
 }
 

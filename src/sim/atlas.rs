@@ -66,7 +66,7 @@ impl DiskDamageTracker {
     }
 
     /// Records that a node's disk was lost.
-    pub fn mark_lost(&mut self, node: NodeId) {
+    pub fn mark_disk_lost(&mut self, node: NodeId) {
         self.damaged.insert(node, DiskDamage::Lost);
     }
 
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(allowed, [1, 4, 5, 6], "two and three vote with one; six votes nowhere");
         let five = [node_ids(&[1, 2, 3, 4, 5])];
         assert!(may_damage(&tracker, 2, &five));
-        tracker.mark_lost(NodeId(2));
+        tracker.mark_disk_lost(NodeId(2));
         assert!(!may_damage(&tracker, 3, &five) && may_damage(&tracker, 2, &five));
         let alone = [node_ids(&[7]), node_ids(&[8, 9])];
         assert!(!may_damage(&tracker, 7, &alone) && !may_damage(&tracker, 8, &alone));
@@ -132,7 +132,7 @@ mod tests {
         let only_in_memory = RepairProgress { would_restart_intact: false, ..FULLY_REPAIRED };
         assert!(!tracker.recheck(node, only_in_memory));
         assert!(!tracker.recheck(node, RepairProgress { is_intact: false, ..FULLY_REPAIRED }));
-        tracker.mark_lost(node);
+        tracker.mark_disk_lost(node);
         tracker.mark_damaged(node);
         assert_eq!(tracker.damaged_nodes().collect::<Vec<_>>(), [(node, DiskDamage::Lost)]);
         assert!(!tracker.recheck(node, RepairProgress { is_voter: false, ..FULLY_REPAIRED }));

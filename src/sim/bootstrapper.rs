@@ -3,7 +3,7 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, Micros, NodeId, Time};
-use sunstar_peering::{Bootstrap, NewCluster, StartingCluster};
+use sunstar_peering::{Bootstrap, NewCluster, StartupClusterInfo};
 use sunstar_reactor::map_bytes::decode_map;
 use sunstar_wire::frame::{FrameScan, scan_frame};
 use sunstar_wire::handshake::{PeerHello, PeerHelloReply};
@@ -38,7 +38,11 @@ impl Bootstrapper {
     }
 
     /// Sends the due discovery requests from `host`. Returns the node's cluster once it is known.
-    pub(super) fn tick(&mut self, env: &mut Environment, host: NodeId) -> Option<StartingCluster> {
+    pub(super) fn tick(
+        &mut self,
+        env: &mut Environment,
+        host: NodeId,
+    ) -> Option<StartupClusterInfo> {
         let silent =
             self.sockets.iter().filter(|(_, it)| env.now.since(it.opened_at) > RESPONSE_TIMEOUT);
         for wire in silent.map(|(&wire, _)| wire).collect::<Vec<_>>() {
@@ -52,7 +56,8 @@ impl Bootstrapper {
         }
         let origin =
             self.bootstrap.decision().expect("all nodes have the same groups and lanes")?;
-        let cluster = self.bootstrap.starting_cluster(origin, self.new_cluster.clone(), decode_map);
+        let cluster =
+            self.bootstrap.cluster_for_start_mode(origin, self.new_cluster.clone(), decode_map);
         Some(cluster.expect("a valid map"))
     }
 

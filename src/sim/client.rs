@@ -19,7 +19,7 @@ use sunstar_client::core::{Action, Core};
 use sunstar_client::{Command, Options};
 use sunstar_history::{Begun, Operation, Record};
 
-use super::limit_trials::TrialOutcome;
+use super::limit_trials::LimitTestOutcome;
 use super::probes::GuaranteeProbe;
 use super::redis_calls::{self, ExactlyOnceRetry, RedisCall, RequestPurpose, WatchTransaction};
 use super::run_report::Failure;
@@ -43,10 +43,10 @@ pub(super) struct Client {
     retries: Vec<ExactlyOnceRetry>,
     /// The `WATCH` transactions that are waiting to send their next request.
     watch_transactions: Vec<WatchTransaction>,
-    /// The checker of one guarantee, such as availability or TTLs, that generates this client's requests, if any.
+    /// If set, generates this client's requests in order to check one guarantee, such as availability or TTL accuracy.
     pub(super) guarantee_probe: Option<GuaranteeProbe>,
     /// The outcomes of requests that test resource limits, kept until the simulation collects them.
-    trial_outcomes: Vec<(usize, TrialOutcome)>,
+    limit_test_outcomes: Vec<(usize, LimitTestOutcome)>,
     /// The client's session token for exactly-once (`ONCE`) commands.
     session_token: Option<Vec<u8>>,
     /// The sequence number of the next exactly-once (`ONCE`) command.
@@ -66,13 +66,13 @@ pub(super) struct Client {
 }
 
 /// The recorded history of all clients' commands.
-pub(super) type Records = Vec<Record>;
+pub(super) type CommandHistory = Vec<Record>;
 
 /// The low bits of a global connection ID that hold the client's local ID. The high bits hold the client's number.
-pub(super) const LOCAL_ID_BITS: u32 = 32;
+pub(super) const PER_CLIENT_CONN_ID_BITS: u32 = 32;
 
 pub(super) const fn client_of_connection(connection: ConnectionId) -> u64 {
-    connection.0 >> LOCAL_ID_BITS
+    connection.0 >> PER_CLIENT_CONN_ID_BITS
 }
 
 impl Client {
@@ -92,7 +92,7 @@ impl Client {
             retries: Vec::new(),
             watch_transactions: Vec::new(),
             guarantee_probe: None,
-            trial_outcomes: Vec::new(),
+            limit_test_outcomes: Vec::new(),
             session_token: None,
             next_sequence: 1,
             random: random.fork(),
@@ -134,7 +134,7 @@ impl Client {
         self.protocol.shut_down(now);
     }
 
-    pub(super) fn handle(&mut self, event: &ClientEvent, now: Time) {
+    pub(super) fn handle_client_event(&mut self, event: &ClientEvent, now: Time) {
         match *event {
             ClientEvent::Timer { .. } => self.protocol.handle_timeout(now),
             ClientEvent::Connected { connection } => {
@@ -152,7 +152,7 @@ impl Client {
 
     /// Submits one operation, to be recorded in the history.
     pub(super) fn submit(&mut self, key: Vec<u8>, operation: Operation, now: Time) {
-        let ticket = self.submit_command(native_command(&key, &operation), now);
+        let ticket = self.submit_command(to_native_command(&key, &operation), now);
         self.add_pending(ticket, key, operation, now);
     }
 
@@ -181,7 +181,7 @@ impl Client {
         self.unrecorded_requests.insert(ticket, purpose);
     }
 
-    /// Submits the encoded command `call` on `key` as resource limit test `number`. `reads` marks it read-only.
+    /// Submits `call`, an encoded command that tests a resource limit. `number` is the test's ID; `reads`: read-only.
     pub(super) fn submit_limit_test(
         &mut self,
         number: usize,
@@ -194,12 +194,12 @@ impl Client {
         self.unrecorded_requests.insert(ticket, RequestPurpose::LimitTest(number));
     }
 
-    pub(super) fn has_pending_trials(&self) -> bool {
+    pub(super) fn has_pending_limit_tests(&self) -> bool {
         self.unrecorded_requests.values().any(|it| matches!(it, RequestPurpose::LimitTest(_)))
     }
 
-    pub(super) fn take_trial_outcomes(&mut self) -> Vec<(usize, TrialOutcome)> {
-        std::mem::take(&mut self.trial_outcomes)
+    pub(super) fn take_limit_test_outcomes(&mut self) -> Vec<(usize, LimitTestOutcome)> {
+        std::mem::take(&mut self.limit_test_outcomes)
     }
 
     /// Submits an encoded Redis command, and returns its request ID.
@@ -251,7 +251,7 @@ impl Client {
     /// Submits `commands` as one atomic batch.
     fn submit_batch(&mut self, commands: Vec<(Vec<u8>, Operation)>, now: Time) {
         let ticket = self.next_request_id;
-        let batch: Vec<_> = commands.iter().map(|(key, it)| native_command(key, it)).collect();
+        let batch: Vec<_> = commands.iter().map(|(key, it)| to_native_command(key, it)).collect();
         self.protocol
             .submit_multi(now, ticket, &batch)
             .expect("within all limits, and of one slot");
@@ -269,7 +269,7 @@ impl Client {
         &mut self,
         workload: Option<&Workload>,
         world: &mut World,
-        records: &mut Records,
+        records: &mut CommandHistory,
     ) -> Result<(), Failure> {
         let workload = workload.filter(|_| self.is_active);
         self.drive_io(world, records)?;
@@ -333,7 +333,7 @@ impl Client {
     }
 
     /// Performs the client library's I/O actions and records its outcomes, until neither is left.
-    fn drive_io(&mut self, world: &mut World, records: &mut Records) -> Result<(), Failure> {
+    fn drive_io(&mut self, world: &mut World, records: &mut CommandHistory) -> Result<(), Failure> {
         loop {
             while let Some(action) = self.protocol.poll_action() {
                 self.perform_action(action, world);
@@ -354,7 +354,7 @@ impl Client {
     }
 
     /// Ends the client's process, and records its pending commands as unanswered.
-    pub(super) fn terminate(self, world: &mut World, records: &mut Records) {
+    pub(super) fn terminate(self, world: &mut World, records: &mut CommandHistory) {
         for &connection in &self.connections {
             world.close(self.global_connection_id(connection));
         }
@@ -382,16 +382,17 @@ impl Client {
     }
 
     fn global_connection_id(&self, own: ConnectionId) -> ConnectionId {
-        assert!(own.0 >> LOCAL_ID_BITS == 0, "{own:?}: more connections than can be numbered");
-        ConnectionId((self.id << LOCAL_ID_BITS) | own.0)
+        let fits = own.0 >> PER_CLIENT_CONN_ID_BITS == 0;
+        assert!(fits, "{own:?}: more connections than can be numbered");
+        ConnectionId((self.id << PER_CLIENT_CONN_ID_BITS) | own.0)
     }
 }
 
 fn local_connection_id(connection: ConnectionId) -> ConnectionId {
-    ConnectionId(connection.0 & ((1 << LOCAL_ID_BITS) - 1))
+    ConnectionId(connection.0 & ((1 << PER_CLIENT_CONN_ID_BITS) - 1))
 }
 
-fn native_command<'a>(key: &'a [u8], operation: &'a Operation) -> Command<'a> {
+fn to_native_command<'a>(key: &'a [u8], operation: &'a Operation) -> Command<'a> {
     match operation {
         Operation::Get => Command::Get { key },
         Operation::Put { value } => Command::Put { key, value },

@@ -20,9 +20,9 @@ pub struct ClusterSpec {
     pub cores: Vec<u16>,
     /// The number of data groups.
     pub groups: u32,
-    /// Whether a new cluster puts its slots in few groups (`reactor::Input::ConcentrateSlotsAtBootstrap`).
+    /// Whether a new cluster puts its slots in few groups (`reactor::Input::GatherSlotsAtBootstrap`).
     pub concentrates_slots: bool,
-    /// Whether the cluster repairs itself (`reactor::Input::SuperviseAtFirstStart`). The nodes must then send reports.
+    /// Whether the cluster repairs itself (`reactor::Input::SuperviseAtBootstrap`). The nodes must then send reports.
     pub has_auto_repair: bool,
     /// The number of lanes (leaders) of every second group, starting with the first. The other groups have one.
     pub lanes: u16,
@@ -37,14 +37,14 @@ pub struct ClusterSpec {
     /// The number of live log segments above which groups must take snapshots; see `reactor::ReactorConfig`.
     pub live_segments_max: usize,
     /// The bytes of applied log entries kept in memory for lagging followers; see `reactor::ReactorConfig`.
-    pub entries_memory_max: u64,
+    pub entry_cache_bytes_max: u64,
     /// The bytes of state that one node may hold; see `reactor::ReactorConfig`.
     pub memory_max: u64,
     /// The resource limits of a single request, on every core.
     pub limits: Limits,
     /// The chunk size of slot migrations. With small chunks, even small slots take many rounds to move.
     pub migration_chunk_bytes: usize,
-    /// The largest cluster in which all nodes monitor each other; see `reactor::Input::LimitFullMesh`.
+    /// The largest cluster in which all nodes monitor each other; see `reactor::Input::SetFullMeshNodeLimit`.
     pub full_mesh_nodes_max: usize,
     /// The OS scheduling delay reported per event-loop turn; see `reactor::Reactor::record_cpu_wait`.
     pub cpu_wait: Micros,
@@ -73,7 +73,7 @@ impl ClusterSpec {
             read_lease: None,
             segment_bytes: 128 << 10,
             live_segments_max: 3,
-            entries_memory_max: 64 << 10,
+            entry_cache_bytes_max: 64 << 10,
             memory_max: AMPLE_MEMORY,
             limits: Limits::STANDARD,
             migration_chunk_bytes: 256 << 10,

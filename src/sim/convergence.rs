@@ -6,7 +6,7 @@ use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::ReplicaView;
 
 use super::node::Membership;
-use super::process::Process;
+use super::process::SimulatedProcess;
 use super::world::World;
 
 /// The number of entries by which a replica may lag and still count as caught up.
@@ -21,8 +21,8 @@ impl World {
         for task in self.describe_admin_tasks() {
             _ = writeln!(text, "{task}");
         }
-        for info in self.map().all_groups() {
-            _ = writeln!(text, "in epoch {}: {info:?}", self.map().epoch);
+        for info in self.shard_map().all_groups() {
+            _ = writeln!(text, "in epoch {}: {info:?}", self.shard_map().epoch);
         }
         for (id, node) in &self.nodes {
             let Some(process) = &node.process else {
@@ -51,7 +51,7 @@ impl World {
     /// no data loss and have applied all entries.
     pub fn has_converged(&self) -> bool {
         let members = self.nodes.values().filter(|node| node.membership == Membership::Member);
-        let map = self.map();
+        let map = self.shard_map();
         let mut groups: VecMap<GroupId, (Option<NodeId>, Index)> = VecMap::new();
         for node in members {
             let Some(process) = &node.process else { return false };
@@ -80,16 +80,16 @@ impl World {
     /// Whether every member of every group follows the newest map and keeps up. Unlike [`Self::has_converged`], this can
     /// hold under load.
     pub(super) fn is_caught_up(&self) -> bool {
-        self.map_admin.is_done(self.map().epoch) && self.lagging_member().is_none()
+        self.map_admin.is_done(self.shard_map().epoch) && self.lagging_member().is_none()
     }
 
     /// Returns a member for which [`Self::is_caught_up`] does not hold, with its replica if it runs one.
     pub(super) fn lagging_member(&self) -> Option<(GroupId, NodeId, Option<ReplicaView>)> {
-        let map = self.map();
+        let map = self.shard_map();
         let members = map.all_groups().flat_map(|it| it.members.iter().map(|&node| (it.id, node)));
         let mut replicas = members.map(|(group, node)| {
-            let cores = self.nodes[&node].process.iter().flat_map(Process::cores);
-            let home = ShardMap::home_core(group, self.nodes[&node].core_count());
+            let cores = self.nodes[&node].process.iter().flat_map(SimulatedProcess::cores);
+            let home = ShardMap::core_of_group(group, self.nodes[&node].core_count());
             let mut here = cores.skip(home.0.into()).take(1).flat_map(|it| it.reactor.replicas());
             (group, node, here.find(|it| it.group == group))
         });
@@ -111,6 +111,6 @@ fn matches_map(replica: &ReplicaView, node: NodeId, map: &ShardMap) -> bool {
         return false;
     }
     let settled = replica.arriving_slots + replica.leaving_slots == 0 && replica.epoch == map.epoch;
-    // The extra lanes of a multi-leader group own no slots, and have the same members as their group.
+    // A multi-leader group's extra Raft logs (lanes) need no further check: they own no slots and share its members.
     info.id == META || info.id.lane() > 0 || settled && replica.members_epoch >= info.members_epoch
 }

@@ -10,11 +10,11 @@ use super::process::Core;
 use super::world::World;
 
 /// Long enough for a cluster to become idle, and for nodes that share no group to disconnect.
-const TIME_TO_IDLE: Micros = Micros::from_secs(8);
+const CLUSTER_SETTLE_TIME: Micros = Micros::from_secs(8);
 
 /// The messages and bytes that a node sent to other nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
+pub struct TrafficCounts {
     /// The number of handshakes, pings, pongs and message batches.
     pub messages: u64,
     /// The total size of the messages.
@@ -25,8 +25,8 @@ pub struct Traffic {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SentTraffic {
     /// The traffic that maintains peer connections: handshakes, pings and pongs.
-    pub(super) link_control: Traffic,
-    pub(super) message_batches: Traffic,
+    pub(super) handshakes_and_pings: TrafficCounts,
+    pub(super) message_batches: TrafficCounts,
 }
 
 /// The resources that one node uses.
@@ -37,9 +37,9 @@ pub struct NodeCosts {
     /// Messages sent per second while the cluster is idle.
     pub idle_messages: u64,
     /// The peer traffic that the node sends when a slot moves between two groups on other nodes.
-    pub traffic_per_move: Traffic,
+    pub traffic_per_slot_move: TrafficCounts,
     /// The peer traffic that the node sends when an unrelated node crashes.
-    pub traffic_per_crash: Traffic,
+    pub traffic_per_crash: TrafficCounts,
     /// The heap bytes of the node's process at the end.
     pub heap_bytes: usize,
 }
@@ -52,7 +52,7 @@ pub struct NodeCosts {
 pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> [NodeCosts; 2] {
     let (count, last) = (spec.cores.len() as u64, GroupId(spec.groups));
     let mut world = World::new(seed, spec);
-    world.run_for(TIME_TO_IDLE);
+    world.run_for(CLUSTER_SETTLE_TIME);
     let master = world.invariants.leader_of(META).expect("the cluster has started");
     let nodes = [NodeId(count / 2), master];
     let mut costs = [NodeCosts::default(); 2];
@@ -62,11 +62,11 @@ pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> 
     let sockets = nodes.map(|id| world.nodes[&id].process.as_ref().expect("it runs").sockets.len());
 
     let slot =
-        world.map().owned_slots(GroupId(last.0 * 3 / 4)).iter().next().expect("it has slots");
+        world.shard_map().owned_slots(GroupId(last.0 * 3 / 4)).iter().next().expect("it has slots");
     let slots = vec![(slot.number(), slot.number())];
     let operation = PlacementOperation::Move { slots, to: last };
     world.send_input(master, CoreId(0), Input::Placement { ticket: 0, operation });
-    let change = world.measure_sent_traffic(nodes, TIME_TO_IDLE);
+    let change = world.measure_sent_traffic(nodes, CLUSTER_SETTLE_TIME);
     assert!(world.served_slots(last).contains(slot), "{slot:?} has not moved");
 
     world.nodes.get_mut(&NodeId(count)).expect("the last one").kill(&mut world.env);
@@ -78,9 +78,10 @@ pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> 
         world.nodes.get_mut(id).expect("it was measured").process = None;
         costs[i] = NodeCosts {
             idle_sockets: sockets[i],
-            idle_messages: (idle[i].link_control.messages + idle[i].message_batches.messages)
+            idle_messages: (idle[i].handshakes_and_pings.messages
+                + idle[i].message_batches.messages)
                 / seconds,
-            traffic_per_move: change[i].message_batches,
+            traffic_per_slot_move: change[i].message_batches,
             traffic_per_crash: crash[i].message_batches,
             heap_bytes: before - heap(),
         };
@@ -88,7 +89,7 @@ pub fn measure_costs(seed: u64, spec: ClusterSpec, heap: &dyn Fn() -> usize) -> 
     costs
 }
 
-impl Traffic {
+impl TrafficCounts {
     pub(super) const fn add(&mut self, message: &[u8]) {
         self.messages += 1;
         self.bytes += message.len() as u64;
@@ -127,7 +128,8 @@ impl World {
     /// Asserts that every core can redirect clients: it knows each group's leader, and considers that node up.
     fn check_leaders_known(&self) {
         let leader = |group| (group, self.invariants.leader_of(group).expect("it was led"));
-        let leaders: VecMap<_, _> = self.map().groups.iter().map(|it| leader(it.id)).collect();
+        let leaders: VecMap<_, _> =
+            self.shard_map().groups.iter().map(|it| leader(it.id)).collect();
         for process in self.nodes.values().filter_map(|node| node.process.as_ref()) {
             let id = process.node;
             for Core { reactor, peering, .. } in process.cores() {

@@ -35,7 +35,7 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use contents::{SECTOR_BYTES, aligned_chunks};
+use contents::{FileContents, SECTOR_BYTES, aligned_chunks};
 pub use damage::{FilePosition, WriteFault};
 use map::MapWriter;
 use segments::SegmentFiles;
@@ -44,7 +44,7 @@ pub use speed::DiskSpeed;
 pub use startup::{OpenError, OpenSettings, RecoveredDisk};
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, GroupId, Time};
-use sunstar_reactor::{Input, LogRead, LogWrite, MapWrite, SnapshotWrite};
+use sunstar_reactor::{Input, LogRead, LogWrite, ShardMapWrite, SnapshotWrite};
 use sunstar_wal::{BLOCK, EndMark, EndMarkWrite, SegmentId, WriteId};
 
 use crate::hardware::BandwidthLimit;
@@ -64,10 +64,10 @@ pub struct Disk {
     /// Each generation of the per-core directories. Empty before the first start, and has several entries only if a
     /// change of the core count left some behind.
     dir_layouts: VecMap<u32, Vec<CoreFiles>>,
-    /// The generation of the per-core directories that the node used at its last start.
-    current_layout: u32,
+    /// Which set of per-core directories the node used at its last start. Changing the core count creates a new set.
+    current_dir_layout: u32,
     /// The operations in flight, ordered by completion time and then by start order.
-    in_flight: VecMap<(Time, u64), (CoreId, Operation)>,
+    in_flight_operations: VecMap<(Time, u64), (CoreId, Operation)>,
     operations_started: u64,
     /// The size of each log segment, from the superblock.
     segment_bytes: u64,
@@ -81,8 +81,8 @@ pub struct Disk {
 #[derive(Debug, Default)]
 pub(super) struct DiskContents {
     root_dir: Volume,
-    files_by_layout: VecMap<u32, Vec<CoreFiles>>,
-    current_layout: u32,
+    core_files_by_dir_layout: VecMap<u32, Vec<CoreFiles>>,
+    current_dir_layout: u32,
 }
 
 #[derive(Debug, Default)]
@@ -113,10 +113,10 @@ enum Operation {
     /// Durably fills a new segment with zeros, under its temporary name.
     ZeroSegment(SegmentId),
     /// Makes a new segment's final name durable.
-    SyncSegmentName(SegmentId),
+    SyncSegmentRename(SegmentId),
     NoSpace(SegmentId),
     Snapshot(SnapshotStep),
-    WriteMap(MapWrite),
+    WriteMap(ShardMapWrite),
 }
 
 /// The result of a disk operation.
@@ -133,7 +133,7 @@ pub enum DiskOutput {
     },
     /// A new log segment is ready for writes; see `Input::SegmentReady`.
     SegmentReady(SegmentId),
-    /// A log segment could not be created, because the disk is full; see `Input::SegmentFailed`.
+    /// A log segment could not be created, because the disk is full; see `Input::SegmentCreationFailed`.
     SegmentFailed(SegmentId),
     /// A snapshot chunk was written; see `Input::SnapshotWritten`.
     SnapshotWritten(u64),
@@ -141,7 +141,7 @@ pub enum DiskOutput {
     SnapshotFailed(u64),
     /// A group's snapshot files were deleted; see `Input::SnapshotsRemoved`.
     SnapshotsRemoved(GroupId),
-    /// The shard map of this epoch is durable; see `Input::MapWritten`.
+    /// The shard map of this epoch is durable; see `Input::ShardMapWritten`.
     MapWritten(u64),
     /// A log write failed, so the process must exit at once, as it does in `io`.
     WriteFailed,
@@ -149,17 +149,17 @@ pub enum DiskOutput {
 
 impl DiskOutput {
     /// Converts the completion to a reactor input. Returns `None` if it is fatal to the process.
-    pub fn to_input(&self) -> Option<Input<'_>> {
+    pub fn to_reactor_input(&self) -> Option<Input<'_>> {
         Some(match self {
             Self::WriteFailed => return None,
             Self::LogWritten(write) => Input::LogWritten { write_id: *write },
             Self::LogRead { read_id, bytes } => Input::LogReadDone { id: *read_id, bytes },
             Self::SegmentReady(segment) => Input::SegmentReady { segment: *segment },
-            Self::SegmentFailed(segment) => Input::SegmentFailed { segment: *segment },
+            Self::SegmentFailed(segment) => Input::SegmentCreationFailed { segment: *segment },
             Self::SnapshotWritten(snapshot) => Input::SnapshotWritten { snapshot: *snapshot },
             Self::SnapshotFailed(snapshot) => Input::SnapshotFailed { snapshot: *snapshot },
             Self::SnapshotsRemoved(group) => Input::SnapshotsRemoved { group: *group },
-            Self::MapWritten(epoch) => Input::MapWritten { epoch: *epoch },
+            Self::MapWritten(epoch) => Input::ShardMapWritten { epoch: *epoch },
         })
     }
 }
@@ -175,8 +175,8 @@ impl Disk {
             root_dir: Volume::default(),
             map_writer: MapWriter::default(),
             dir_layouts: VecMap::new(),
-            current_layout: 0,
-            in_flight: VecMap::new(),
+            current_dir_layout: 0,
+            in_flight_operations: VecMap::new(),
             operations_started: 0,
             segment_bytes: 0,
             is_stalled: false,
@@ -190,13 +190,13 @@ impl Disk {
     /// If the segment is not ready or the write exceeds it.
     pub fn write(&mut self, now: Time, core: CoreId, write: LogWrite) {
         let segment = write.segment;
-        let length = self.file_of(core, segment).length();
+        let length = self.segment_file_mut(core, segment).length();
         let end = write.offset + write.bytes.len() as u64;
         assert!(end <= length, "{segment} is written up to {end}");
         assert!(write.offset.is_multiple_of(BLOCK as u64), "at {} of {segment}", write.offset);
         assert!(write.bytes.len().is_multiple_of(BLOCK), "{} bytes", write.bytes.len());
         let unwritten = self.core(core).segments.is_unzeroed(segment);
-        let took = self.speed.write(write.bytes.len(), unwritten, &mut self.random);
+        let took = self.speed.write_time(write.bytes.len(), unwritten, &mut self.random);
         let fault = self.core_mut(core).write_faults.pop_front();
         let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
         self.schedule_operation(due, core, Operation::Write(write, fault));
@@ -207,7 +207,7 @@ impl Disk {
     /// # Panics
     /// If the segment is not ready or the read exceeds it.
     pub fn read(&mut self, now: Time, core: CoreId, read: LogRead) {
-        let length = self.file_of(core, read.segment).length();
+        let length = self.segment_file_mut(core, read.segment).length();
         let end = read.offset + read.length as u64;
         assert!(end <= length, "{} is read up to {end}", read.segment);
         let took = self.speed.read_time(read.length, &mut self.random);
@@ -234,11 +234,11 @@ impl Disk {
     pub fn expedite_segment(&mut self, now: Time, core: CoreId, segment: SegmentId) {
         self.core_mut(core).segments.expedite(segment);
         let zeroed = |operation: &Operation| matches!(operation, Operation::ZeroSegment(id) if *id == segment);
-        let later = self.in_flight.iter().skip_while(|&(&(due, _), _)| due < now);
+        let later = self.in_flight_operations.iter().skip_while(|&(&(due, _), _)| due < now);
         let mut found = later.filter(|(_, (owner, operation))| *owner == core && zeroed(operation));
         if let Some((&key, _)) = found.next() {
             let took = self.speed.flush_time(&mut self.random);
-            let (core, operation) = self.in_flight.remove(&key).expect("just found");
+            let (core, operation) = self.in_flight_operations.remove(&key).expect("just found");
             self.schedule_operation(key.0.min(now + took), core, operation);
         }
     }
@@ -266,14 +266,15 @@ impl Disk {
 
     /// Returns when to poll next, or `None` if the disk is idle or stalled.
     pub fn deadline(&self) -> Option<Time> {
-        let &(due, _) = self.in_flight.keys().next().filter(|_| !self.is_stalled)?;
+        let &(due, _) = self.in_flight_operations.keys().next().filter(|_| !self.is_stalled)?;
         Some(due)
     }
 
     /// Returns an operation that has completed by `now`, with its core. Call it until it returns `None`.
     pub fn poll(&mut self, now: Time) -> Option<(CoreId, DiskOutput)> {
         while self.deadline().is_some_and(|due| due <= now) {
-            let (_, (core, operation)) = self.in_flight.pop_first().expect("it has a deadline");
+            let (_, (core, operation)) =
+                self.in_flight_operations.pop_first().expect("it has a deadline");
             if let Some(done) = self.complete(now, core, operation) {
                 return Some((core, done));
             }
@@ -287,7 +288,7 @@ impl Disk {
             Operation::Write(write, fault) => Some(self.complete_write(core, &write, fault)),
             Operation::Read(LogRead { read_id, segment, offset, length }) => {
                 let range = offset..offset + length as u64;
-                let bytes = self.file_of(core, segment).read(range).unwrap_or_default();
+                let bytes = self.segment_file_mut(core, segment).read(range).unwrap_or_default();
                 Some(DiskOutput::LogRead { read_id, bytes })
             }
             Operation::WriteEndMark(write) => {
@@ -298,10 +299,10 @@ impl Disk {
                 let files = self.core_mut(core);
                 files.segments.rename_to_final(&mut files.volume, segment);
                 let took = self.speed.flush_time(&mut self.random);
-                self.schedule_operation(now + took, core, Operation::SyncSegmentName(segment));
+                self.schedule_operation(now + took, core, Operation::SyncSegmentRename(segment));
                 None
             }
-            Operation::SyncSegmentName(segment) => {
+            Operation::SyncSegmentRename(segment) => {
                 let files = self.core_mut(core);
                 files.volume.sync();
                 files.segments.open(&files.volume, segment);
@@ -315,7 +316,7 @@ impl Disk {
 
     fn schedule_operation(&mut self, due: Time, core: CoreId, operation: Operation) {
         self.operations_started += 1;
-        self.in_flight.insert((due, self.operations_started), (core, operation));
+        self.in_flight_operations.insert((due, self.operations_started), (core, operation));
     }
 
     fn core(&self, core: CoreId) -> &CoreFiles {
@@ -328,14 +329,15 @@ impl Disk {
 
     /// Returns each core's files, from the generation of per-core directories that is in use.
     fn cores(&self) -> &[CoreFiles] {
-        self.dir_layouts.get(&self.current_layout).map(Vec::as_slice).unwrap_or_default()
+        self.dir_layouts.get(&self.current_dir_layout).map(Vec::as_slice).unwrap_or_default()
     }
 
     fn cores_mut(&mut self) -> &mut [CoreFiles] {
-        self.dir_layouts.get_mut(&self.current_layout).map(Vec::as_mut_slice).unwrap_or_default()
+        let cores = self.dir_layouts.get_mut(&self.current_dir_layout);
+        cores.map(Vec::as_mut_slice).unwrap_or_default()
     }
 
-    fn file_of(&mut self, core: CoreId, segment: SegmentId) -> &mut contents::FileContents {
+    fn segment_file_mut(&mut self, core: CoreId, segment: SegmentId) -> &mut FileContents {
         let file = self.core(core).segments.file(segment);
         self.core_mut(core).volume.file_mut(file)
     }
@@ -345,12 +347,12 @@ impl Disk {
 impl Disk {
     /// Simulates a process crash. Each log or shard map write in flight either reaches the disk's cache or is lost.
     pub fn crash_process(&mut self) {
-        for (_, (core, operation)) in std::mem::take(&mut self.in_flight) {
+        for (_, (core, operation)) in std::mem::take(&mut self.in_flight_operations) {
             match operation {
                 Operation::Write(write, _) if self.random.bool() => {
-                    self.file_of(core, write.segment).write(write.offset, &write.bytes);
+                    self.segment_file_mut(core, write.segment).write(write.offset, &write.bytes);
                 }
-                Operation::WriteMap(write) => self.interrupt_map_write(&write),
+                Operation::WriteMap(write) => self.crash_during_map_write(&write),
                 _ => {}
             }
         }
@@ -360,12 +362,12 @@ impl Disk {
     /// Simulates a power loss. Log writes in flight are torn at sector level, and unsynced data may be lost.
     pub fn lose_power(&mut self) -> PowerLossDamage {
         let mut lost = PowerLossDamage::default();
-        for (_, (core, operation)) in std::mem::take(&mut self.in_flight) {
+        for (_, (core, operation)) in std::mem::take(&mut self.in_flight_operations) {
             match operation {
                 Operation::Write(write, _) => {
                     lost.reverted_sectors += self.tear_write(core, &write);
                 }
-                Operation::WriteMap(write) => self.interrupt_map_write(&write),
+                Operation::WriteMap(write) => self.crash_during_map_write(&write),
                 _ => {}
             }
         }
@@ -390,10 +392,10 @@ impl Disk {
 
     /// Replaces the disk's contents with `files`, and returns the previous contents.
     pub(super) fn mount(&mut self, mut files: DiskContents) -> DiskContents {
-        assert!(self.in_flight.is_empty(), "a process writes to it");
+        assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         std::mem::swap(&mut self.root_dir, &mut files.root_dir);
-        std::mem::swap(&mut self.dir_layouts, &mut files.files_by_layout);
-        std::mem::swap(&mut self.current_layout, &mut files.current_layout);
+        std::mem::swap(&mut self.dir_layouts, &mut files.core_files_by_dir_layout);
+        std::mem::swap(&mut self.current_dir_layout, &mut files.current_dir_layout);
         files
     }
 
@@ -402,10 +404,10 @@ impl Disk {
         let copy =
             |core: &CoreFiles| CoreFiles { volume: core.volume.clone(), ..CoreFiles::default() };
         let layouts = self.dir_layouts.iter();
-        let files_by_layout =
+        let core_files_by_dir_layout =
             layouts.map(|(&id, it)| (id, it.iter().map(copy).collect())).collect();
-        let (root_dir, current_layout) = (self.root_dir.clone(), self.current_layout);
-        DiskContents { root_dir, files_by_layout, current_layout }
+        let (root_dir, current_dir_layout) = (self.root_dir.clone(), self.current_dir_layout);
+        DiskContents { root_dir, core_files_by_dir_layout, current_dir_layout }
     }
 
     /// Stalls or resumes all disk operations.
@@ -441,7 +443,7 @@ impl Disk {
             if self.random.u32(0..100) < odds {
                 lost += 1;
             } else {
-                self.file_of(core, write.segment).write_durably(at, sector);
+                self.segment_file_mut(core, write.segment).write_durably(at, sector);
             }
         }
         lost

@@ -12,7 +12,7 @@ use sunstar_placement::ShardMap;
 use super::atlas::{DiskDamage, DiskDamageTracker, RepairProgress};
 use super::disk::{OpenError, WriteFault};
 use super::event::Event;
-use super::fault_mix::period;
+use super::fault_mix::random_duration;
 use super::faults::Fault;
 use super::node::{Membership, StartError};
 use super::replacement::ReportedMemberships;
@@ -27,7 +27,7 @@ const STALE_MAP_ONE_IN: u32 = 4;
 
 /// The nodes with damaged disks, and the state of their repair.
 #[derive(Debug)]
-pub(super) struct DiskRepairs {
+pub(super) struct DiskRepairState {
     pub(super) tracker: DiskDamageTracker,
     pub(super) reported_members: ReportedMemberships,
     /// The state of unmounted volumes; set only in runs where the cluster readmits nodes by itself.
@@ -37,7 +37,7 @@ pub(super) struct DiskRepairs {
     pub(super) random: fastrand::Rng,
 }
 
-impl DiskRepairs {
+impl DiskRepairState {
     pub(super) fn new(random: fastrand::Rng) -> Self {
         let (tracker, reported_members) = Default::default();
         Self { tracker, reported_members, volume_loss: None, is_check_scheduled: false, random }
@@ -118,7 +118,7 @@ impl World {
     }
 
     /// Kills a node's process, and restarts it with a different number of cores.
-    pub(super) fn change_cores(&mut self, id: NodeId) {
+    pub(super) fn change_core_count(&mut self, id: NodeId) {
         let random = self.fault_mix.rng_for(Fault::CoresChange);
         let (smp, dies) = (random.u16(1..=CORES_MAX), random.u32(0..3) == 0);
         let Self { nodes, env, .. } = self;
@@ -144,7 +144,7 @@ impl World {
             self.env.trace.log(self.env.now, || format!("{id} is told the map of {}", map.epoch));
             self.node_mut(id).set_join_map(map);
         }
-        self.disk_repairs.tracker.mark_lost(id);
+        self.disk_repairs.tracker.mark_disk_lost(id);
         self.disk_repairs.reported_members.clear();
         self.schedule_repair_check();
     }
@@ -158,7 +158,7 @@ impl World {
             // A crash or a full disk during startup loses no data, so retry the start.
             self.env.trace.log(self.env.now, || format!("{id} does not get far: {failure}"));
             let range = *DISK_SWAP_TIME.start()..=Micros::from_millis(500);
-            let absence = period(&mut self.disk_repairs.random, range);
+            let absence = random_duration(&mut self.disk_repairs.random, range);
             return self.restart_in(absence, id);
         }
         let is_corrupted = self.disk_repairs.tracker.damage_of(id) == Some(DiskDamage::Corrupted);
@@ -166,7 +166,7 @@ impl World {
         self.env.trace.log(self.env.now, || format!("{id} cannot start: {failure}"));
         self.fault_counts.increment(Fault::StartRefused);
         self.lose_disk(id);
-        let absence = period(&mut self.disk_repairs.random, DISK_SWAP_TIME);
+        let absence = random_duration(&mut self.disk_repairs.random, DISK_SWAP_TIME);
         self.restart_in(absence, id);
     }
 

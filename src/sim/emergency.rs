@@ -17,7 +17,7 @@ use super::world::World;
 const CLUSTER_DOWNTIME: Micros = Micros::from_millis(300);
 
 /// The maximum number of sessions opened in one event-loop turn.
-const SESSIONS_PER_TURN: u64 = 1_024;
+const SESSION_OPEN_BATCH_SIZE: u64 = 1_024;
 
 /// A connection ID that no socket has, so replies to it are dropped.
 const NO_SOCKET: ConnectionId = ConnectionId(0);
@@ -35,7 +35,7 @@ impl World {
             self.kill(id);
             self.restart_in(CLUSTER_DOWNTIME, id);
             let cores = self.open_disk_offline(id);
-            logs.insert(id, cores.iter().flat_map(OfflineCore::survivors).collect());
+            logs.insert(id, cores.iter().flat_map(OfflineCore::surviving_replicas).collect());
         }
         let could_win = |own: &SurvivingReplica| {
             let replicas = logs.values().flatten().filter(|it| it.group == own.group);
@@ -75,18 +75,18 @@ impl World {
     }
 
     /// Opens client sessions that are never used or closed. Returns whether the group's session table is full.
-    pub(super) fn leak_sessions(&mut self, group: GroupId) -> bool {
+    pub(super) fn open_unused_sessions(&mut self, group: GroupId) -> bool {
         let Self { nodes, env, invariants, .. } = self;
         let Some(node) = invariants.leader_of(group).and_then(|id| nodes.get_mut(&id)) else {
             return false;
         };
         let now = node.time(env);
         let Some(process) = &mut node.process else { return false };
-        let home = ShardMap::home_core(group, process.core_count());
+        let home = ShardMap::core_of_group(group, process.core_count());
         let core = process.core(home);
         let status = core.reactor.status(false).groups.into_iter().find(|it| it.group == group);
         let free_sessions = SESSIONS_MAX as u64 - status.map_or(0, |it| it.sessions);
-        for request in 1..=free_sessions.min(SESSIONS_PER_TURN) {
+        for request in 1..=free_sessions.min(SESSION_OPEN_BATCH_SIZE) {
             let mut frame = Vec::new();
             encode_open_session(request, group, &mut frame);
             let frame = &AlignedBuf::copy_of(&frame);
@@ -98,16 +98,16 @@ impl World {
 
     /// Makes a stopped node the only voter of a group, durably.
     fn force_quorum(&mut self, id: NodeId, group: GroupId, forcing: &VoterOverride) {
-        let core = ShardMap::home_core(group, self.nodes[&id].core_count());
+        let core = ShardMap::core_of_group(group, self.nodes[&id].core_count());
         let mut offline = self.open_disk_offline(id).swap_remove(usize::from(core.0));
         offline.force_voters(group, forcing).expect("the survivor is a voter");
         let now = self.env.now;
         let disk = &mut self.node_mut(id).disk;
-        while !offline.is_durable() {
+        while !offline.are_forced_changes_durable() {
             let mut effects = Effects::default();
             offline.issue_writes(&mut effects);
             assert!(!effects.is_empty(), "{group} is neither durable nor being written");
-            for prepare in effects.prepare_segments {
+            for prepare in effects.segments_to_create {
                 disk.create_segment(now, core, prepare.segment);
             }
             for write in effects.log_writes {

@@ -30,9 +30,9 @@ pub(super) struct Environment {
     /// The generator for small delays and other minor choices.
     pub(super) random: fastrand::Rng,
     /// The newest cluster version that nodes advertise.
-    pub(super) version_max: ClusterVersion,
+    pub(super) cluster_version_max: ClusterVersion,
     /// The last time at which any gateway did not guarantee the order of pipelined commands on different slots.
-    pub(super) pipelines_unordered_at: Time,
+    pub(super) pipeline_order_last_off_at: Time,
     /// The gateway settings, or `None` if the run has no Redis clients.
     pub(super) gateway_config: Option<GatewayConfig>,
     /// Whether gateways send their longer requests in small chunks.
@@ -58,8 +58,8 @@ impl Environment {
             newest_map,
             cross_core_delay,
             random,
-            version_max: ClusterVersion::NEWEST,
-            pipelines_unordered_at: Time(0),
+            cluster_version_max: ClusterVersion::NEWEST,
+            pipeline_order_last_off_at: Time(0),
             gateway_config: None,
             uses_small_chunks: false,
             corrupt_next_send: false,
@@ -77,7 +77,7 @@ impl Environment {
     }
 
     /// Records a map that a core has adopted, if it is the newest so far.
-    pub(super) fn record_map(&mut self, map: Rc<ShardMap>) {
+    pub(super) fn track_newest_map(&mut self, map: Rc<ShardMap>) {
         if map.epoch > self.newest_map.epoch {
             self.newest_map = map;
         }
@@ -99,7 +99,7 @@ impl Environment {
         }
     }
 
-    /// Possibly delays a transaction step in the `bytes` that a gateway is about to send to another node.
+    /// Randomly delays the connection if the `bytes` that a gateway is sending commit a cross-group transaction.
     pub(super) fn maybe_delay_commit(&mut self, wire: WireId, bytes: &[u8]) {
         let Self { now, network, random, .. } = self;
         if let Some(delay) = self.commit_delays.maybe_delay(wire, bytes, *now, network, random) {
@@ -112,7 +112,8 @@ impl Environment {
     }
 
     pub(super) fn open_connection(&mut self, from: NodeId, address: &str) -> WireId {
-        let (to, port) = Port::resolve(address).unwrap_or_else(|| panic!("no address: {address}"));
+        let (to, port) =
+            Port::parse_address(address).unwrap_or_else(|| panic!("no address: {address}"));
         self.network.open(self.now, from, to, port)
     }
 

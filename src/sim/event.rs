@@ -4,7 +4,7 @@ use sunstar_base::{CoreId, NodeId, Time};
 
 use super::faults::Fault;
 use super::inbox::InboxItem;
-use super::network::Route;
+use super::network::HostRoute;
 
 /// A scheduled event. Packet arrivals are scheduled separately, by the network.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) enum Event {
     /// A process that is shutting down exits, if it is still running.
     StopNode { node: NodeId, process_id: Pid },
     /// Flapping links are cut again.
-    CutLinks(Vec<Route>),
+    CutLinks(Vec<HostRoute>),
     /// A random fault of this kind starts.
     InjectFault(Fault),
     /// A temporary fault ends.
@@ -40,9 +40,9 @@ pub(super) enum Event {
 /// The action that ends a fault.
 #[derive(Clone, Debug)]
 pub(super) enum FaultEnd {
-    RestoreLinks(Vec<Route>),
+    RestoreLinks(Vec<HostRoute>),
     /// Restores the listed flapping network links. The number is how many more times they will be cut.
-    FlapLinks(Vec<Route>, u32),
+    FlapLinks(Vec<HostRoute>, u32),
     ResumeProcess(NodeId, Pid),
     NormalNetwork,
     FreeDiskSpace(NodeId),
@@ -65,7 +65,7 @@ pub(super) struct CoreAddress {
 
 impl Event {
     /// Returns the numbers that identify the event in the trace hash.
-    pub(super) fn fingerprint(&self) -> [u64; 3] {
+    pub(super) fn trace_hash_input(&self) -> [u64; 3] {
         match *self {
             Self::RunCore(CoreAddress { node, process_id, core }) => {
                 [1 + (u64::from(core.0) << 8), node.0, process_id.0]

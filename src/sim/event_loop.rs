@@ -2,18 +2,18 @@
 
 use sunstar_base::{Change, CoreId, GroupId, Micros, Time, WallTime};
 use sunstar_reactor::{
-    AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LocalReplies, LogRead,
-    LogWrite, MapWrite, PeerSend, Reply, SnapshotWrite,
+    AdminAnswer, CloseConnection, CoreMessage, CoreSend, Effects, Input, LogRead, LogWrite,
+    PeerSend, RepliesForGateway, Reply, ShardMapWrite, SnapshotWrite,
 };
 use sunstar_wal::SegmentId;
-use sunstar_wire::client::is_local;
+use sunstar_wire::client::is_local_connection;
 use sunstar_wire::pubsub::ToGateway;
 
 use super::disk::Disk;
 use super::environment::{Environment, to_wire_id};
 use super::event::Event;
 use super::inbox::InboxItem;
-use super::process::Process;
+use super::process::SimulatedProcess;
 
 /// The maximum random time that each simulated event-loop iteration takes on top of its CPU cost, in µs.
 const TURN_MICROS_MAX: u64 = 50;
@@ -29,7 +29,7 @@ enum Effect {
     Read(LogRead),
     SendToCore(CoreSend),
     Reply(Reply),
-    LocalReplies(LocalReplies),
+    RepliesForGateway(RepliesForGateway),
     KeyChanges(Vec<Change>),
     PubSub(ToGateway),
     Close(CloseConnection),
@@ -39,7 +39,7 @@ enum Effect {
     Snapshot(SnapshotWrite),
     RemoveSnapshots(GroupId),
     AdminResponse(AdminAnswer),
-    WriteMap(MapWrite),
+    WriteMap(ShardMapWrite),
 }
 
 /// The network, disk and clock on which a core performs its I/O.
@@ -50,12 +50,12 @@ pub(super) struct IoContext<'a> {
     /// The current time by the node's clock.
     pub(super) now: Time,
     /// The offset from `now` to the node's wall-clock time, in µs.
-    pub(super) wall_offset: u64,
+    pub(super) wall_clock_offset_us: u64,
 }
 
 impl IoContext<'_> {
-    pub(super) const fn clocks(&self) -> (Time, WallTime) {
-        (self.now, WallTime(self.now.0 + self.wall_offset))
+    pub(super) const fn monotonic_and_wall_time(&self) -> (Time, WallTime) {
+        (self.now, WallTime(self.now.0 + self.wall_clock_offset_us))
     }
 }
 
@@ -69,7 +69,7 @@ pub(super) enum TurnOutcome {
     Crashed,
 }
 
-impl Process {
+impl SimulatedProcess {
     pub(super) fn run_turn(&mut self, core: CoreId, io: &mut IoContext<'_>) -> TurnOutcome {
         if std::mem::take(&mut self.core(core).tick_is_due) {
             self.on_tick(core, io);
@@ -106,17 +106,17 @@ impl Process {
         let (own, now) = (self.core(core), io.now);
         match item {
             InboxItem::Input(input) => own.step(now, input),
-            InboxItem::Disk(done) => {
-                own.step(now, done.to_input().expect("who dies of it takes no turn"));
+            InboxItem::DiskCompletion(done) => {
+                own.step(now, done.to_reactor_input().expect("who dies of it takes no turn"));
             }
             InboxItem::PeerUpdate(update) => {
                 own.peering.handle_event(now, update);
                 self.pump_peering(core, io);
             }
-            InboxItem::Gateway(from, message) => {
+            InboxItem::GatewayMessage(from, message) => {
                 own.transport().gateway.on_message(from.0, *message, now);
             }
-            InboxItem::Socket(wire) => self.adopt_socket(core, io, wire),
+            InboxItem::HandedOverSocket(wire) => self.adopt_socket(core, io, wire),
             InboxItem::Readable(wire) => self.read(core, io, wire),
         }
     }
@@ -149,19 +149,19 @@ impl Process {
                 let (epoch, kept) = (map.epoch, kept.map(|kept| kept.epoch));
                 assert!(kept >= Some(epoch), "{me} uses epoch {epoch}, and has kept {kept:?}");
             }
-            io.env.record_map(map.clone());
-            own.peering.adopt_map(now, map);
+            io.env.track_newest_map(map.clone());
+            own.peering.adopt_shard_map(now, map);
             self.pump_peering(core, io);
         }
-        if let Some(unwatched) = effects.unwatched_nodes.take() {
-            self.core(core).peering.set_unwatched_nodes(now, &unwatched);
+        if let Some(unwatched) = effects.unmonitored_nodes.take() {
+            self.core(core).peering.set_unmonitored_nodes(now, &unwatched);
             self.pump_peering(core, io);
         }
         if let Some((_, freshness)) = effects.user_table.take() {
             self.core(core).set_acl_freshness(freshness);
         }
         self.mark_busy();
-        for effect in order_effects(effects, &mut io.env.random) {
+        for effect in effects_in_order(effects, &mut io.env.random) {
             if self.count_down_to_crash() {
                 return TurnOutcome::Crashed;
             }
@@ -175,8 +175,9 @@ impl Process {
         match effect {
             Effect::SendToPeer(send) => self.send_to_peer(core, io, send),
             Effect::SendToCore(CoreSend { to, message }) => match message {
-                CoreMessage::Request { connection, frame } if self.core_queues_full => {
-                    self.core(core).step(io.now, Input::NotForwarded { connection, frame: &frame });
+                CoreMessage::Request { connection, frame } if self.are_core_queues_full => {
+                    self.core(core)
+                        .step(io.now, Input::FrameForwardingFailed { connection, frame: &frame });
                 }
                 message => {
                     let item = InboxItem::Input(Input::CoreMessage { from: core, message });
@@ -186,16 +187,17 @@ impl Process {
             Effect::Reply(Reply { connection, bytes }) => {
                 self.send_bytes(io.env, to_wire_id(connection), &bytes);
             }
-            Effect::LocalReplies(LocalReplies { connection, replies }) => {
-                self.core(core).transport().local_replies(connection, replies, io.now);
+            Effect::RepliesForGateway(RepliesForGateway { connection, replies }) => {
+                self.core(core).transport().on_local_replies(connection, replies, io.now);
             }
             Effect::KeyChanges(changes) => {
                 self.core(core).transport().gateway.on_keys_changed(changes);
             }
             Effect::PubSub(message) => self.pass_to_gateway(core, message, io.now),
             Effect::Close(CloseConnection { connection, reason }) => {
-                assert!(!is_local(connection), "the reactor cannot read its own gateway: {reason}");
-                self.close(core, io, to_wire_id(connection));
+                let is_local = is_local_connection(connection);
+                assert!(!is_local, "the reactor cannot read its own gateway: {reason}");
+                self.close_socket(core, io, to_wire_id(connection));
             }
             Effect::AdminResponse(answer) => io.admin_responses.push(answer),
             Effect::WriteMap(write) => io.disk.write_map(true_now, write),
@@ -205,7 +207,7 @@ impl Process {
             }
             Effect::Read(read) => io.disk.read(true_now, core, read),
             Effect::CreateSegment(segment) => io.disk.create_segment(true_now, core, segment),
-            Effect::ExpediteSegment(segment) => io.disk.expedite_segment(true_now, core, segment),
+            Effect::ExpediteSegment(id) => io.disk.expedite_segment(true_now, core, id),
             Effect::RemoveSegment(segment) => io.disk.remove_segment(core, segment),
             Effect::Snapshot(write) => {
                 io.env.trace.hash_bytes(&write.bytes);
@@ -218,26 +220,27 @@ impl Process {
 
 /// Lists a reactor's requested I/O actions, usually in the order in which `io` performs them. The kinds of action are
 /// sometimes shuffled, because no order between them is guaranteed.
-fn order_effects(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
+fn effects_in_order(effects: Effects, random: &mut fastrand::Rng) -> Vec<Effect> {
     // Keep replies and closes in one list, so that a connection is closed only after its replies are sent.
     let replies = effects.replies.into_iter().map(Effect::Reply);
-    let replies = replies.chain(effects.local_replies.into_iter().map(Effect::LocalReplies));
+    let replies = replies.chain(effects.gateway_replies.into_iter().map(Effect::RepliesForGateway));
     let changes = Some(effects.invalidations).filter(|it| !it.is_empty()).map(Effect::KeyChanges);
     let changes = changes.into_iter().chain(effects.pubsub.into_iter().map(Effect::PubSub));
     let closes = effects.connections_to_close.into_iter().map(Effect::Close);
+    let new_segments = effects.segments_to_create.into_iter().map(|it| it.segment);
     let mut kinds: [Vec<Effect>; 12] = [
         effects.peer_sends.into_iter().map(Effect::SendToPeer).collect(),
         effects.log_writes.into_iter().map(Effect::WriteLog).collect(),
-        effects.log_reads.into_iter().map(Effect::Read).collect(),
+        effects.log_read_requests.into_iter().map(Effect::Read).collect(),
         effects.core_sends.into_iter().map(Effect::SendToCore).collect(),
         replies.chain(changes).chain(closes).collect(),
-        effects.prepare_segments.into_iter().map(|it| Effect::CreateSegment(it.segment)).collect(),
-        effects.urgent_segment.into_iter().map(Effect::ExpediteSegment).collect(),
+        new_segments.map(Effect::CreateSegment).collect(),
+        effects.segment_awaited_by_log.into_iter().map(Effect::ExpediteSegment).collect(),
         effects.segment_removals.into_iter().map(Effect::RemoveSegment).collect(),
         effects.snapshot_writes.into_iter().map(Effect::Snapshot).collect(),
         effects.snapshot_removals.into_iter().map(Effect::RemoveSnapshots).collect(),
         effects.admin_answers.into_iter().map(Effect::AdminResponse).collect(),
-        effects.map_write.into_iter().map(Effect::WriteMap).collect(),
+        effects.shard_map_write.into_iter().map(Effect::WriteMap).collect(),
     ];
     if random.u32(0..4) == 0 {
         random.shuffle(&mut kinds);

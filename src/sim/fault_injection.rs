@@ -6,16 +6,16 @@ use std::ops::RangeInclusive;
 use sunstar_base::{CoreId, Micros, NodeId};
 use sunstar_reactor::Input;
 
-use super::clock::ACCURATE_RATE;
+use super::clock::NO_DRIFT_RATE_PER_MILLE;
 use super::disk::WriteFault;
 use super::event::{Event, FaultEnd, Pid};
-use super::fault_mix::{DATA_LOSS_FAULTS, MAP_CHANGE_FAULTS, period};
+use super::fault_mix::{DATA_LOSS_FAULTS, MAP_CHANGE_FAULTS, random_duration};
 use super::faults::{Fault, FaultCounts};
 use super::inbox::InboxItem;
 use super::network::PacketFaults;
 use super::network_conditions::LinkQuality;
 use super::node::{Membership, Node};
-use super::process::Process;
+use super::process::SimulatedProcess;
 use super::world::World;
 
 const CRASH_DOWNTIME: RangeInclusive<Micros> = Micros::from_millis(5)..=Micros::from_secs(4);
@@ -102,9 +102,9 @@ impl World {
         let Self { nodes, env, spec, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         if spec.read_lease.is_none() {
-            node.clock.set_rate(env.now, ACCURATE_RATE);
+            node.clock.set_rate(env.now, NO_DRIFT_RATE_PER_MILLE);
         }
-        if node.process.as_ref().is_none_or(Process::will_exit) {
+        if node.process.as_ref().is_none_or(SimulatedProcess::will_exit) {
             node.kill(env);
             self.restart_in(QUICK_RESTART_DELAY, id);
         }
@@ -166,7 +166,7 @@ impl World {
         let node = nodes.get_mut(&node).expect("it is one of ours");
         env.trace.log(env.now, || format!("the wall clock of {} is {ahead} µs ahead", node.id));
         node.clock.set_wall(env.now, ahead);
-        let offset = node.clock.wall_offset();
+        let offset = node.clock.wall_clock_offset_us();
         if let Some(process) = &mut node.process {
             process.broadcast(env, || InboxItem::Input(Input::WallClockChanged { offset }));
         }
@@ -177,7 +177,7 @@ impl World {
         self.env.trace.log(self.env.now, || format!("{id} is down: {fault}"));
         self.fault_counts.increment(fault);
         if self.fault_mix.is_active {
-            let down = period(self.fault_mix.rng_for(fault), CRASH_DOWNTIME);
+            let down = random_duration(self.fault_mix.rng_for(fault), CRASH_DOWNTIME);
             self.restart_in(down, id);
         } else if fault == Fault::WriteError {
             // This write error was queued before the faults stopped, so the node still needs a restart.
@@ -216,8 +216,8 @@ impl World {
             Fault::WriteError => self.inject_write_error(id),
             Fault::Transfer | Fault::Reconfigure => self.change_random_group(fault, id),
             _ if MAP_CHANGE_FAULTS.contains(&fault) => self.random_map_change(fault),
-            Fault::MeshFull => self.block_core_forwarding(id),
-            Fault::CoresChange => self.change_cores(id),
+            Fault::MeshFull => self.fill_core_queues(id),
+            Fault::CoresChange => self.change_core_count(id),
             _ if DATA_LOSS_FAULTS.contains(&fault) => self.damage_disk(fault, id),
             follows => unreachable!("{follows} follows from others"),
         }
@@ -239,7 +239,9 @@ impl World {
                 self.nodes.get_mut(&id).expect("a node of the cluster").resume_disk(&mut self.env);
             }
             FaultEnd::UnblockCoreQueues(id) => self.set_core_queues_full(id, false),
-            FaultEnd::RestoreDiskSpeed(id) => self.node_mut(id).disk.speed_mut().slowdown = 1,
+            FaultEnd::RestoreDiskSpeed(id) => {
+                self.node_mut(id).disk.speed_mut().slowdown = 1;
+            }
         }
     }
 
@@ -274,7 +276,7 @@ impl World {
     }
 
     fn pause(&mut self, id: NodeId) {
-        let long = period(self.fault_mix.rng_for(Fault::Pause), PAUSE_DURATION);
+        let long = random_duration(self.fault_mix.rng_for(Fault::Pause), PAUSE_DURATION);
         self.pause_for(id, long);
     }
 
@@ -297,7 +299,7 @@ impl World {
 
     fn stall_core(&mut self, id: NodeId) {
         let random = self.fault_mix.rng_for(Fault::Stall);
-        let (long, core) = (period(random, STALL_DURATION), random.u16(..));
+        let (long, core) = (random_duration(random, STALL_DURATION), random.u16(..));
         let until = self.env.now + long;
         let Some(process) = &mut self.node_mut(id).process else { return };
         let core = CoreId(core % process.core_count());
@@ -307,7 +309,7 @@ impl World {
 
     /// Starts a graceful shutdown of a node's process, and schedules its exit.
     fn stop_gracefully(&mut self, id: NodeId) {
-        let long = period(self.fault_mix.rng_for(Fault::Stop), SHUTDOWN_GRACE);
+        let long = random_duration(self.fault_mix.rng_for(Fault::Stop), SHUTDOWN_GRACE);
         let Self { nodes, env, .. } = self;
         let node = nodes.get_mut(&id).expect("a node of the cluster");
         let Some(process) = &mut node.process else { return };
@@ -320,8 +322,8 @@ impl World {
         self.fault_counts.increment(Fault::Stop);
     }
 
-    fn block_core_forwarding(&mut self, id: NodeId) {
-        let long = period(self.fault_mix.rng_for(Fault::MeshFull), DISK_FAULT_DURATION);
+    fn fill_core_queues(&mut self, id: NodeId) {
+        let long = random_duration(self.fault_mix.rng_for(Fault::MeshFull), DISK_FAULT_DURATION);
         if self.nodes[&id].core_count() > 1 {
             self.fault_counts.increment(Fault::MeshFull);
             self.set_core_queues_full(id, true);
@@ -331,13 +333,13 @@ impl World {
 
     fn set_core_queues_full(&mut self, id: NodeId, full: bool) {
         if let Some(process) = &mut self.node_mut(id).process {
-            process.core_queues_full = full;
+            process.are_core_queues_full = full;
         }
     }
 
     fn degrade_network(&mut self) {
         let random = self.fault_mix.rng_for(Fault::BadWeather);
-        let long = period(random, Micros::from_millis(100)..=Micros::from_secs(8));
+        let long = random_duration(random, Micros::from_millis(100)..=Micros::from_secs(8));
         self.env.network.conditions = LinkQuality::degraded(random);
         self.fault_counts.increment(Fault::BadWeather);
         self.env.schedule_in(long, Event::EndFault(FaultEnd::NormalNetwork));
@@ -350,11 +352,11 @@ impl World {
         match fault {
             Fault::ClockRate if leases && runs => {}
             Fault::ClockRate => {
-                let rate = random.u64(ACCURATE_RATE / 2..=2 * ACCURATE_RATE);
+                let rate = random.u64(NO_DRIFT_RATE_PER_MILLE / 2..=2 * NO_DRIFT_RATE_PER_MILLE);
                 self.set_clock_rate(id, rate);
             }
             Fault::ClockJump => {
-                let by = period(random, CLOCK_JUMP_RANGE);
+                let by = random_duration(random, CLOCK_JUMP_RANGE);
                 self.jump_clock(id, by);
             }
             _ => {
@@ -366,7 +368,8 @@ impl World {
 
     fn inject_disk_fault(&mut self, fault: Fault, id: NodeId) {
         let random = self.fault_mix.rng_for(fault);
-        let (long, slowness) = (period(random, DISK_FAULT_DURATION), 1 << random.u32(1..7));
+        let (long, slowness) =
+            (random_duration(random, DISK_FAULT_DURATION), 1 << random.u32(1..7));
         let disk = &mut self.node_mut(id).disk;
         let fault_end = match fault {
             Fault::DiskFull => {
@@ -397,7 +400,8 @@ impl World {
 
     fn pick_target_node(&mut self, fault: Fault) -> NodeId {
         // The running leaders of groups with migrating slots are good fault targets.
-        let (members, mut movers) = (self.members(), self.invariants.migration_leaders());
+        let (members, mut movers) =
+            (self.members(), self.invariants.leaders_with_migrating_slots());
         movers.retain(|id| self.nodes[id].process.is_some());
         let random = self.fault_mix.rng_for(fault);
         let among = if random.bool() && !movers.is_empty() { movers } else { members };
@@ -417,7 +421,7 @@ impl World {
     /// Ends a process whose shutdown grace period is over, and schedules its restart.
     pub(super) fn finish_shutdown(&mut self, id: NodeId) {
         self.nodes.get_mut(&id).expect("a node of the cluster").kill(&mut self.env);
-        let down = period(self.fault_mix.rng_for(Fault::Stop), CRASH_DOWNTIME);
+        let down = random_duration(self.fault_mix.rng_for(Fault::Stop), CRASH_DOWNTIME);
         self.restart_in(down, id);
     }
 }

@@ -99,7 +99,7 @@ impl FaultMix {
         for &(fault, every) in FAULT_INTERVALS {
             let rarely = 1 << random.u32(0..5);
             let chosen = random.bool();
-            // Leases assume steady clocks, so a running process's clock must not jump.
+            // Inject no clock jumps if read leases are enabled, because leases assume steady clocks.
             let spared = spec.read_lease.is_some() && fault == Fault::ClockJump;
             if chosen && !spared {
                 sources_by_kind[fault as usize].interval = Some(Micros(every.0 * rarely));
@@ -111,8 +111,8 @@ impl FaultMix {
                 mix.disable(fault);
             }
         }
-        // The amount of survivable disk damage is computed from the shard map's group members, so damage must not be
-        // combined with membership changes.
+        // Enable only one of these sets. For example, the simulator uses the shard map's members to decide how much
+        // disk damage a group can survive, and membership changes would make that wrong.
         let mine = EXCLUSIVE_FAULT_SETS[random.usize(0..EXCLUSIVE_FAULT_SETS.len())];
         for &fault in EXCLUSIVE_FAULT_SETS.concat().iter().filter(|fault| !mine.contains(fault)) {
             mix.disable(fault);
@@ -145,7 +145,7 @@ impl FaultMix {
 }
 
 /// Returns a roughly log-uniform duration within `range`.
-pub(super) fn period(random: &mut fastrand::Rng, range: RangeInclusive<Micros>) -> Micros {
+pub(super) fn random_duration(random: &mut fastrand::Rng, range: RangeInclusive<Micros>) -> Micros {
     let (least, most) = range.into_inner();
     let doublings = (most.0 / least.0).max(1).ilog2();
     let about = least.0 << random.u32(0..=doublings);

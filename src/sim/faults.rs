@@ -132,7 +132,7 @@ faults! {
 
 impl Fault {
     /// Whether the fault is never scheduled at random, but results from other faults or from a lasting-fault run.
-    pub const fn is_indirect(self) -> bool {
+    pub const fn is_never_randomly_scheduled(self) -> bool {
         matches!(
             self,
             Self::Undrain

@@ -18,25 +18,25 @@ use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::network::WireId;
 use super::packet::Port;
-use super::process::{Core, Process};
+use super::process::{Core, SimulatedProcess};
 use super::sockets::SocketRole;
 
 /// A placeholder address for both ends of every connection. The gateway only displays it.
 pub(super) const PLACEHOLDER_ADDRESS: SocketAddr =
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), Port::Redis as u16);
 
-/// The request size above which a gateway sends chunks, in runs that test chunking. Scripts often exceed it; blocking
-/// waits never do.
-const CHUNKING_THRESHOLD: usize = 200;
+/// In simulations that test chunking, requests above this many bytes are sent in chunks. Scripts are often larger; the
+/// requests of blocking commands never are.
+const CHUNK_REQUESTS_ABOVE_BYTES: usize = 200;
 const CHUNK_BYTES_MIN: usize = 64;
 
 /// The gateway settings shared by all nodes of a run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GatewayConfig {
-    /// Whether gateways forward commands instead of answering `MOVED`; see [`Settings::proxies`].
+    /// Whether gateways forward commands instead of answering `MOVED`; see [`Settings::proxies_commands`].
     pub(super) forwards_commands: bool,
     /// The time after which a command's outcome is reported as unknown; see [`Settings::command_timeout`].
-    pub(super) timeout: Micros,
+    pub(super) command_timeout: Micros,
 }
 
 impl GatewayConfig {
@@ -48,20 +48,21 @@ impl GatewayConfig {
         map: Rc<ShardMap>,
         now: Time,
     ) -> Transport<WireId> {
-        let ReactorConfig { cluster, node, core, smp, seed, wall_offset, .. } = *config;
+        let ReactorConfig { cluster, node, core, core_count, seed, wall_clock_offset_us, .. } =
+            *config;
         let settings = Settings {
             core: core.0,
-            smp,
+            core_count,
             client_address: Port::Client.address(host),
             listeners: vec![PLACEHOLDER_ADDRESS],
-            proxies: self.forwards_commands,
-            command_timeout: self.timeout,
+            proxies_commands: self.forwards_commands,
+            command_timeout: self.command_timeout,
             seed,
             started_at: now,
-            wall_offset,
+            wall_clock_offset_us,
             memory_max: config.memory_max,
             process_id: 1,
-            run_id: format!("{wall_offset:040x}"),
+            run_id: format!("{wall_clock_offset_us:040x}"),
             directory: String::new(),
             keepalive_seconds: 0,
             secure_random: |bytes| bytes.fill(0),
@@ -74,7 +75,7 @@ impl GatewayConfig {
     }
 }
 
-impl Process {
+impl SimulatedProcess {
     pub(super) fn pass_to_gateway(&mut self, core: CoreId, message: ToGateway, now: Time) {
         let own = self.core(core);
         if let Some(transport) = &mut own.transport {
@@ -87,15 +88,15 @@ impl Process {
     /// Performs the gateway's outputs.
     pub(super) fn pump_gateway(&mut self, core: CoreId, io: &mut IoContext<'_>) {
         let now = io.now;
-        if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.orders_pipelines()) {
-            io.env.pipelines_unordered_at = now;
+        if self.core(core).transport.as_ref().is_some_and(|it| !it.gateway.keeps_pipeline_order()) {
+            io.env.pipeline_order_last_off_at = now;
         }
         if let Core { transport: Some(transport), reactor, .. } = self.core(core) {
             let version = reactor.cluster_version().max(reactor.expected_cluster_version(now));
             transport.gateway.set_cluster_version(version);
             match reactor.supports_atomic_commit(now) {
                 Some(true) => transport.gateway.enable_cross_group_txns(),
-                Some(false) => transport.gateway.split_cross_group(),
+                Some(false) => transport.gateway.split_cross_group_commands(),
                 None => {}
             }
         }
@@ -111,14 +112,15 @@ impl Process {
                         reactor.step(now, Input::ClientFrame { connection, frame });
                     });
                 }
-                TransportOutput::LocalClosed(connection) => {
+                TransportOutput::LocalConnectionClosed(connection) => {
                     self.core(core).step(now, Input::ClientClosed { connection });
                 }
                 TransportOutput::Dial(connection, address) => {
-                    let wire = self.dial(io.env, core, &address, SocketRole::Forward(connection));
+                    let wire =
+                        self.dial(io.env, core, &address, SocketRole::GatewayToNode(connection));
                     self.core(core).transport().finish_dial(connection, Some(wire), now);
                 }
-                TransportOutput::Forward(wire, bytes) => {
+                TransportOutput::SendToRemote(wire, bytes) => {
                     io.env.maybe_delay_commit(wire, &bytes);
                     self.send_bytes(io.env, wire, &bytes);
                 }
@@ -131,38 +133,37 @@ impl Process {
     }
 
     fn perform_gateway_output(&mut self, core: CoreId, io: &mut IoContext<'_>, output: Output) {
+        let mut step = |input| self.core(core).step(io.now, input);
         match output {
             Output::Send { connection, bytes } => {
                 self.send_bytes(io.env, to_wire_id(connection), &bytes);
             }
-            Output::SendAndConfirm { connection, bytes } => {
+            Output::SendAndReportWritten { connection, bytes } => {
                 self.send_bytes(io.env, to_wire_id(connection), &bytes);
                 self.core(core).transport().gateway.on_reply_written(connection);
             }
             // Close immediately: a simulated socket accepts all writes at once, so no output is left to flush.
             Output::Close { connection } | Output::Disconnect { connection, .. } => {
-                self.close(core, io, to_wire_id(connection));
+                self.close_socket(core, io, to_wire_id(connection));
             }
             Output::ToCore { core: to, message } => {
-                let item = InboxItem::Gateway(core, Box::new(message));
+                let item = InboxItem::GatewayMessage(core, Box::new(message));
                 io.env.send_to_core(self.address(CoreId(to)), item);
             }
-            Output::PauseKeyRemoval { until } => {
-                self.core(core).step(io.now, Input::ClientsPaused { until });
-            }
-            Output::ReportKeyChanges { enabled } => {
-                self.core(core).step(io.now, Input::TrackChanges { enabled });
-            }
-            Output::PubSub(message) => self.core(core).step(io.now, Input::PubSub(message)),
+            Output::PauseKeyRemoval { until } => step(Input::ClientsPaused { until }),
+            Output::ReportKeyChanges { enabled } => step(Input::TrackKeyChanges { enabled }),
+            Output::PubSub(message) => step(Input::PubSub(message)),
             // Ignore the gateway outputs that only limit socket memory, which is not simulated.
             Output::PauseReading { .. }
             | Output::ResumeReading { .. }
-            | Output::ClientMemory { .. }
+            | Output::ReportClientMemory { .. }
             | Output::PurgeMemory => {}
             Output::EditUsers { .. } | Output::ExportRdb { .. } => {
                 unreachable!("no simulated client administers")
             }
-            Output::ClientIo(action) => unreachable!("the transport routes {action:?} itself"),
+            Output::EmbeddedClientIo(action) => {
+                unreachable!("the transport routes {action:?} itself")
+            }
         }
     }
 
@@ -173,17 +174,17 @@ impl Process {
         let view = own.updated_cluster_view();
         let Some(Transport { gateway, .. }) = &mut own.transport else { return };
         if let Some(view) = view {
-            gateway.update_view(view);
+            gateway.update_topology(view);
         }
         if is_leaving && own.reactor.has_handed_over() {
             gateway.begin_shutdown();
         }
         if io.env.uses_small_chunks {
-            gateway.set_chunk_limits(CHUNKING_THRESHOLD, CHUNK_BYTES_MIN);
+            gateway.set_chunk_limits(CHUNK_REQUESTS_ABOVE_BYTES, CHUNK_BYTES_MIN);
         }
-        gateway.set_wall_offset(io.wall_offset);
+        gateway.set_wall_clock_offset(io.wall_clock_offset_us);
         let unfinished = own.reactor.open_txns();
-        gateway.resolve_abandoned(&unfinished, io.now);
+        gateway.resolve_abandoned_txns(&unfinished, io.now);
         gateway.tick(io.now);
         if gateway.is_busy() || !unfinished.is_empty() {
             self.mark_busy();
@@ -206,17 +207,19 @@ impl Core {
 
     /// Returns the gateway's new routing information if it has changed. Rebuilding it at every tick is too slow.
     fn updated_cluster_view(&mut self) -> Option<TopologyView> {
-        let was_idle = self.routing_checked_turn.replace(self.turn_count) == Some(self.turn_count)
-            && !self.has_input;
-        let old = self.transport.as_ref()?.gateway.view();
+        let last_check = self.last_routing_check_turn.replace(self.turn_count);
+        let was_idle = last_check == Some(self.turn_count) && !self.has_input;
+        let old = self.transport.as_ref()?.gateway.topology();
         let (map, peers) = (self.peering.map(), self.peering.nodes());
         let groups = map.groups.iter().map(|group| group.id);
-        let leaders = groups.filter_map(|id| Some((id, self.reactor.nearest_leader_of(id)?)));
+        let leaders =
+            groups.filter_map(|id| Some((id, self.reactor.preferred_leader_for_clients(id)?)));
         let is_same = old.map.epoch == map.epoch
             && (was_idle
                 || leaders.clone().eq(old.leaders.iter().map(|(&group, &node)| (group, node))))
             && peers.iter().all(|(id, peer)| {
-                old.nodes.get(id).is_some_and(|it| (it.is_up, it.since) == (peer.up, peer.up_at))
+                let known = old.nodes.get(id);
+                known.is_some_and(|it| (it.is_up, it.up_changed_at) == (peer.up, peer.came_up_at))
             });
         if is_same {
             return None;
@@ -225,8 +228,9 @@ impl Core {
         let me = NodeView { resp_address, is_up: true, ..NodeView::default() };
         let mut nodes = BTreeMap::from([(old.node, me)]);
         for (&id, peer) in peers {
-            let (resp_address, is_up, since) = (peer.resp_address.clone(), peer.up, peer.up_at);
-            nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, since });
+            let (resp_address, is_up, up_changed_at) =
+                (peer.resp_address.clone(), peer.up, peer.came_up_at);
+            nodes.insert(id, NodeView { resp_address, plain_address: None, is_up, up_changed_at });
         }
         Some(TopologyView { map: map.clone(), leaders: leaders.collect(), nodes, ..*old })
     }

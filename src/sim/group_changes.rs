@@ -10,7 +10,7 @@ use super::inbox::InboxItem;
 use super::world::World;
 
 /// The request ID bit that marks admin requests whose responses are ignored.
-const IGNORED_REQUEST_BIT: u64 = 1 << 62;
+const IGNORED_REQUEST_ID_BIT: u64 = 1 << 62;
 
 impl World {
     /// Sends the node `recipient` a leader transfer or membership change for a random group.
@@ -31,11 +31,11 @@ impl World {
         };
         let Self { nodes, env, .. } = self;
         let host = nodes.get_mut(&recipient).expect("a node of the cluster");
-        host.replies.retain(|answer| answer.ticket & IGNORED_REQUEST_BIT == 0);
+        host.replies.retain(|answer| answer.ticket & IGNORED_REQUEST_ID_BIT == 0);
         let Some(process) = &mut host.process else { return };
         env.trace.log(env.now, || format!("{recipient} is asked for {group}: {operation:?}"));
-        let core = ShardMap::home_core(group, process.core_count());
-        let input = Input::AdminGroup { ticket: IGNORED_REQUEST_BIT, group, operation };
+        let core = ShardMap::core_of_group(group, process.core_count());
+        let input = Input::AdminGroup { ticket: IGNORED_REQUEST_ID_BIT, group, operation };
         process.push_input(env, core, InboxItem::Input(input));
         self.fault_counts.increment(fault);
     }

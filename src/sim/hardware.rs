@@ -18,7 +18,7 @@ pub struct Hardware {
     /// The speed of the node's disk, which all its cores share.
     pub disk_bytes_per_us: u64,
     /// The speed at which a core processes incoming message bytes.
-    pub core_bytes_per_us: u64,
+    pub processed_bytes_per_us: u64,
     /// The fixed CPU time per message, in addition to the time for its bytes.
     pub time_per_message: Micros,
 }
@@ -28,7 +28,7 @@ impl Hardware {
     pub const CLOUD: Self = Self {
         link_bytes_per_us: 1_250,
         disk_bytes_per_us: 1_000,
-        core_bytes_per_us: 500,
+        processed_bytes_per_us: 500,
         time_per_message: Micros(5),
     };
 }
@@ -86,8 +86,9 @@ impl TrafficMeter {
             Input::CoreMessage { .. } => (1, 0),
             _ => return,
         };
-        let Hardware { time_per_message, core_bytes_per_us, .. } = self.hardware;
-        self.turn_cpu_time.0 += messages * time_per_message.0 + bytes as u64 / core_bytes_per_us;
+        let Hardware { time_per_message, processed_bytes_per_us, .. } = self.hardware;
+        self.turn_cpu_time.0 +=
+            messages * time_per_message.0 + bytes as u64 / processed_bytes_per_us;
     }
 
     /// Counts a batch of peer messages, and returns their number.

@@ -13,13 +13,13 @@ use super::network::WireId;
 pub(super) enum InboxItem {
     /// An input that is passed to the reactor unchanged.
     Input(Input<'static>),
-    Disk(DiskOutput),
+    DiskCompletion(DiskOutput),
     /// An update about other nodes, broadcast by core 0.
     PeerUpdate(PeerEvent),
     /// A message from another core's gateway.
-    Gateway(CoreId, Box<Message>),
+    GatewayMessage(CoreId, Box<Message>),
     /// A socket that is handed over to this core.
-    Socket(WireId),
+    HandedOverSocket(WireId),
     /// A socket has input to read.
     Readable(WireId),
 }

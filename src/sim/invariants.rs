@@ -24,7 +24,7 @@ pub(super) struct Invariants {
     state_hashes: BTreeMap<(GroupId, Index), (u64, NodeId)>,
     replica_progress: VecMap<(NodeId, GroupId), ReplicaProgress>,
     pub(super) slot_owners: SlotOwners,
-    /// Each group's last entry whose results clients may have seen. A partly applied entry can already have replied.
+    /// Each group's last entry whose results clients may have seen. Replies can go out while it is being applied.
     pub(super) client_visible_index: VecMap<GroupId, Index>,
     /// For each node, the groups that it leads and that are migrating slots.
     migrations: VecMap<NodeId, VecSet<GroupId>>,
@@ -65,7 +65,7 @@ impl Invariants {
     }
 
     fn track_migration(&mut self, id: NodeId, replica: &ReplicaView) {
-        let moves = replica.leads && replica.arriving_slots + replica.leaving_slots > 0;
+        let moves = replica.is_leader && replica.arriving_slots + replica.leaving_slots > 0;
         if moves {
             self.migrations.entry(id).or_default().insert(replica.group);
         } else if let Some(groups) = self.migrations.get_mut(&id) {
@@ -74,7 +74,7 @@ impl Invariants {
     }
 
     /// Returns the nodes last seen leading a group with migrating slots.
-    pub(super) fn migration_leaders(&self) -> Vec<NodeId> {
+    pub(super) fn leaders_with_migrating_slots(&self) -> Vec<NodeId> {
         let moving = self.migrations.iter().filter(|(_, groups)| !groups.is_empty());
         moving.map(|(&id, _)| id).collect()
     }
@@ -93,7 +93,7 @@ impl Invariants {
         replica: &ReplicaView,
     ) -> bool {
         let ReplicaView { group, term, commit_index, applied_index, .. } = *replica;
-        if replica.leads {
+        if replica.is_leader {
             let first = *self.leaders.entry((group, term)).or_insert(id);
             assert_eq!(first, id, "two leaders of {group} in {term}");
         }
@@ -103,7 +103,7 @@ impl Invariants {
             return false;
         }
         env.trace.log(env.now, || {
-            let ReplicaView { leads, last_index, state_hash, .. } = *replica;
+            let ReplicaView { is_leader: leads, last_index, state_hash, .. } = *replica;
             let leads = if leads { ", leads" } else { "" };
             format!(
                 "{id} {group} in term {term}{leads}: commit {commit_index}, applied {applied_index} \

@@ -69,12 +69,12 @@ mod workload;
 mod world;
 
 pub use cluster_spec::ClusterSpec;
-pub use costs::{NodeCosts, Traffic, measure_costs};
+pub use costs::{NodeCosts, TrafficCounts, measure_costs};
 pub use faults::{Fault, FaultCounts};
 pub use hardware::Hardware;
-pub use lasting_fault::LastingFault;
+pub use lasting_fault::LastingFaultKind;
 pub use network_conditions::LinkQuality;
-pub use run::{RunMonitor, RunUpdate, has_cross_group_txns, has_gateways, run};
+pub use run::{RunMonitor, RunProgressUpdate, has_cross_group_txns, has_gateways, run};
 pub use run_report::{CommandCounts, Failure, Report, RunOptions};
 pub use scale::{PhaseCosts, ScaleRun};
 pub use shrink::{MinimizedRun, shrink};

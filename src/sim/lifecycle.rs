@@ -29,7 +29,7 @@ use self::clients::Clients;
 use crate::cluster_spec::ClusterSpec;
 use crate::gateway::GatewayConfig;
 use crate::node::{Membership, UnmountedDisk};
-use crate::run::{RunMonitor, RunUpdate};
+use crate::run::{RunMonitor, RunProgressUpdate};
 use crate::run_report::{Failure, Report, RunOptions};
 use crate::world::World;
 
@@ -47,7 +47,7 @@ const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 const OPERATOR_TIMEOUT: Micros = Micros::from_secs(60);
 
 /// The ID of the timer that wakes the simulation's main loop. Clients use the other IDs.
-const ROUND_TIMER: u64 = 0;
+const MAIN_LOOP_TIMER_ID: u64 = 0;
 
 /// A machine, identified by the number in its addresses.
 type Host = NodeId;
@@ -68,7 +68,7 @@ struct Cluster {
     /// The nodes of `--initial-nodes`.
     initial_nodes: Vec<NodeInstance>,
     /// The members' `--initial-cluster-state`.
-    initial_state: InitialState,
+    initial_cluster_state: InitialState,
     /// The current members; empty once the cluster is abandoned.
     members: Vec<NodeInstance>,
     /// The highest node ID so far.
@@ -95,7 +95,7 @@ struct LifecycleRun<'a, 'b> {
     scenario_log: Vec<(usize, &'static str)>,
 }
 
-/// Runs the lifecycle simulation of `seed`, without the scenarios that `limits` excludes.
+/// Simulates years of operator actions on two clusters from `seed`, skipping the scenarios that `limits` excludes.
 pub(super) fn run_lifecycle(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report {
     let mut run = LifecycleRun::new(seed, watch);
     let failure = run.run_scenarios(limits).err();
@@ -133,7 +133,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         let spec = ClusterSpec { cores, concentrates_slots, has_auto_repair: true, lanes, ..small };
         let mut world = World::new(seed, spec);
         world.env.gateway_config =
-            Some(GatewayConfig { forwards_commands: true, timeout: Micros::from_secs(2) });
+            Some(GatewayConfig { forwards_commands: true, command_timeout: Micros::from_secs(2) });
         world.nodes.values_mut().for_each(|node| node.membership = Membership::Joining);
         if monitor.trace {
             world.begin_trace();
@@ -184,7 +184,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         self.scenario_log.push((cluster, event));
     }
 
-    fn wait(&mut self, millis: u64) -> Result<(), Failure> {
+    fn run_for_millis(&mut self, millis: u64) -> Result<(), Failure> {
         (0..Micros::from_millis(millis).0 / ROUND_INTERVAL.0).try_for_each(|_| self.run_round())
     }
 
@@ -198,7 +198,7 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
         loop {
             match attempt(self) {
                 Ok(value) => return Ok(value),
-                Err(_) if self.world.now() < deadline => self.wait(200)?,
+                Err(_) if self.world.now() < deadline => self.run_for_millis(200)?,
                 Err(obstacle) => {
                     let detail = format!("{obstacle}\n{}", self.describe_nodes());
                     return Err(lifecycle_failure(&self.world, message, detail));
@@ -209,17 +209,17 @@ impl<'a, 'b> LifecycleRun<'a, 'b> {
 
     fn run_round(&mut self) -> Result<(), Failure> {
         let end = self.world.now() + ROUND_INTERVAL;
-        self.world.set_timer(ROUND_TIMER, end);
+        self.world.set_timer(MAIN_LOOP_TIMER_ID, end);
         while self.world.now() < end {
             let event = self.world.step();
             for line in self.world.take_trace() {
-                (self.monitor.on_update)(RunUpdate::TraceLine(line));
+                (self.monitor.on_update)(RunProgressUpdate::TraceLine(line));
             }
             if let Some(event) = event {
-                self.clients.handle(event, &mut self.world)?;
+                self.clients.handle_client_event(event, &mut self.world)?;
             }
         }
-        (self.monitor.on_update)(RunUpdate::Elapsed(Micros(end.0)));
+        (self.monitor.on_update)(RunProgressUpdate::Elapsed(Micros(end.0)));
         if let Some((_, node)) = self.pending_crash.take_if(|(at, _)| *at <= end)
             && self.is_member(node)
             && self.process(node).is_some()

@@ -21,15 +21,15 @@ use sunstar_reactor::{
 use super::clock::NodeClock;
 use super::cluster_spec::node_info;
 use super::event::Event;
-use super::fault_mix::period;
+use super::fault_mix::random_duration;
 use super::faults::Fault;
 use super::inbox::InboxItem;
 use super::node::{Membership, Node};
-use super::process::Process;
+use super::process::SimulatedProcess;
 use super::world::World;
 
 /// The request ID bit that marks requests to change the shard map.
-const MAP_REQUEST_BIT: u64 = 1 << 61;
+const MAP_CHANGE_REQUEST_ID_BIT: u64 = 1 << 61;
 const REPORT_REQUEST_ID: u64 = 1 << 60;
 const RETRY_INTERVAL: Micros = Micros::from_millis(300);
 /// The range of the delay before a follow-up change, such as removing a drained node.
@@ -46,9 +46,9 @@ pub(super) struct MapAdmin {
     tasks: BTreeMap<u64, AdminTask>,
     last_id: u64,
     /// Whether the simulated operator's next poll is scheduled. True while any of its tasks is unfinished.
-    is_polling: bool,
+    is_poll_scheduled: bool,
     /// The slots that contain the simulated clients' keys. Random slot moves prefer them.
-    used_slots: Vec<Slot>,
+    slots_with_client_keys: Vec<Slot>,
     confirmed_changes: u64,
     /// The highest epoch in any response from the shard master.
     epoch: u64,
@@ -75,8 +75,8 @@ impl MapAdmin {
         Self {
             tasks: BTreeMap::new(),
             last_id: 0,
-            is_polling: false,
-            used_slots: Vec::new(),
+            is_poll_scheduled: false,
+            slots_with_client_keys: Vec::new(),
             confirmed_changes: 0,
             epoch: 0,
             random,
@@ -102,8 +102,8 @@ impl MapAdmin {
 
 impl World {
     /// Registers slots that contain keys, which random moves then prefer.
-    pub fn register_used_slots(&mut self, slots: impl IntoIterator<Item = Slot>) {
-        self.map_admin.used_slots.extend(slots);
+    pub fn register_slots_with_keys(&mut self, slots: impl IntoIterator<Item = Slot>) {
+        self.map_admin.slots_with_client_keys.extend(slots);
     }
 
     /// Returns the number of map changes that the shard master has confirmed.
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// Returns how many times a slot has moved to another group.
-    pub fn slots_moved(&self) -> u64 {
+    pub fn slot_move_count(&self) -> u64 {
         self.invariants.slot_owners.move_count()
     }
 
@@ -140,12 +140,12 @@ impl World {
     /// Sends a report from every running node to the shard master. Returns the responses to the previous reports.
     pub(super) fn send_reports(
         &mut self,
-        report_of: impl Fn(&Process, Time) -> MasterRequest,
+        report_of: impl Fn(&SimulatedProcess, Time) -> MasterRequest,
     ) -> Vec<(NodeId, PlacementView)> {
         let mut views = Vec::new();
         for node in self.nodes.values_mut() {
             for answer in node.replies.extract_if(.., |answer| answer.ticket == REPORT_REQUEST_ID) {
-                if let AdminOutcome::Placement(Ok(view)) = answer.answer {
+                if let AdminOutcome::ShardMaster(Ok(view)) = answer.answer {
                     views.push((node.id, view));
                 }
             }
@@ -181,22 +181,21 @@ impl World {
         self.collect_map_responses();
         let now = self.env.now;
         let due = self.map_admin.tasks.iter().filter(|(_, task)| task.not_before <= now);
-        let due: Vec<(u64, AdminAction)> =
-            due.map(|(&number, it)| (number, it.action.clone())).collect();
+        let due: Vec<_> = due.map(|(&number, it)| (number, it.action.clone())).collect();
         for (number, action) in due {
             match action {
                 AdminAction::SendRequest(_, operation) => self.ask_shard_master(number, operation),
                 AdminAction::StartNode(id) => self.start_added_node(number, id),
             }
         }
-        let MapAdmin { tasks, is_polling, .. } = &mut self.map_admin;
-        if !tasks.is_empty() && !std::mem::replace(is_polling, true) {
+        let MapAdmin { tasks, is_poll_scheduled, .. } = &mut self.map_admin;
+        if !tasks.is_empty() && !std::mem::replace(is_poll_scheduled, true) {
             self.env.schedule_in(RETRY_INTERVAL, Event::PollMapAdmin);
         }
     }
 
     pub(super) fn on_map_admin_timer(&mut self) {
-        self.map_admin.is_polling = false;
+        self.map_admin.is_poll_scheduled = false;
         self.poll_map_admin();
     }
 
@@ -207,24 +206,24 @@ impl World {
             running.map(|node| node.id).filter(|&id| self.fault_targets.is_reachable(id)).collect();
         let Some(recipient) = self.map_admin.random.choice(running) else { return };
         self.env.trace.log(self.env.now, || format!("{recipient} is asked for {operation:?}"));
-        let ticket = MAP_REQUEST_BIT | number;
+        let ticket = MAP_CHANGE_REQUEST_ID_BIT | number;
         self.send_input(recipient, CoreId(0), Input::Placement { ticket, operation });
         self.map_admin.tasks.get_mut(&number).expect("it is not done").attempts += 1;
     }
 
     fn collect_map_responses(&mut self) {
-        let mut answers = Vec::new();
-        for node in self.nodes.values_mut() {
-            answers.extend(node.replies.extract_if(.., |it| it.ticket & MAP_REQUEST_BIT != 0));
-        }
-        for response in answers {
-            if let AdminOutcome::Placement(answer) = response.answer {
-                self.handle_map_response(response.ticket & !MAP_REQUEST_BIT, answer);
+        let answers = self.nodes.values_mut().flat_map(|node| {
+            node.replies.extract_if(.., |it| it.ticket & MAP_CHANGE_REQUEST_ID_BIT != 0)
+        });
+        for response in answers.collect::<Vec<_>>() {
+            if let AdminOutcome::ShardMaster(answer) = response.answer {
+                self.handle_map_response(response.ticket & !MAP_CHANGE_REQUEST_ID_BIT, answer);
             }
         }
     }
 
     fn handle_map_response(&mut self, number: u64, answer: PlacementAnswer) {
+        use GroupError::{NoLeader, NoRoom, NodeDown, NotReady, UnderWay};
         // The task may already be finished, because a retried request can be answered twice.
         let Some(task) = self.map_admin.tasks.remove(&number) else { return };
         let AdminAction::SendRequest(fault, operation) = &task.action else { return };
@@ -245,11 +244,7 @@ impl World {
             Err(refusal) => {
                 self.env.trace.log(self.env.now, || format!("{operation:?}: {refusal:?}"));
                 match refusal.reason {
-                    GroupError::NoLeader
-                    | GroupError::NotReady
-                    | GroupError::UnderWay
-                    | GroupError::NodeDown
-                    | GroupError::NoRoom => {
+                    NoLeader | NotReady | UnderWay | NodeDown | NoRoom => {
                         self.map_admin.tasks.insert(number, task);
                     }
                     // An earlier attempt made the change, but its response was lost.
@@ -270,9 +265,8 @@ impl World {
     /// Schedules the follow-up to a completed change, such as removing a drained node.
     fn schedule_next_change(&mut self, operation: &PlacementOperation) {
         let random = &mut self.map_admin.random;
-        let later =
-            if self.fault_mix.is_active { period(random, FOLLOW_UP_DELAY) } else { Micros(0) };
-        let from = self.env.now + later;
+        let delay = self.fault_mix.is_active.then(|| random_duration(random, FOLLOW_UP_DELAY));
+        let from = self.env.now + delay.unwrap_or(Micros(0));
         let action = match operation {
             PlacementOperation::AddNode { node, .. } => AdminAction::StartNode(*node),
             PlacementOperation::Drain { node } if random.bool() => {
@@ -307,7 +301,7 @@ impl World {
             return;
         }
         self.map_admin.tasks.remove(&number);
-        let after = period(&mut self.map_admin.random, NODE_START_DELAY);
+        let after = random_duration(&mut self.map_admin.random, NODE_START_DELAY);
         let node = self.node_mut(id);
         if node.membership == Membership::Joining {
             node.set_join_map(map);
@@ -351,7 +345,7 @@ impl World {
 
     /// Picks slots to move: a few (mostly with keys), half of a group's, a random range, or all.
     fn random_move(&mut self, map: &ShardMap, staying: &[GroupId]) -> Option<PlacementOperation> {
-        let named = self.map_admin.used_slots.clone();
+        let named = self.map_admin.slots_with_client_keys.clone();
         let random = self.fault_mix.rng_for(Fault::Move);
         let to = random.choice(staying.iter().copied()).filter(|_| staying.len() > 1)?;
         let any = |random: &mut fastrand::Rng| random.u16(0..SLOT_COUNT);
@@ -384,17 +378,16 @@ impl World {
 
     /// Adds a machine unless the node limit is reached, and returns the operation by which it joins.
     fn add_node(&mut self) -> Option<PlacementOperation> {
-        let node_count =
-            self.nodes.values().filter(|node| node.membership != Membership::Retired).count();
-        if node_count >= NODES_MAX {
+        let active = self.nodes.values().filter(|node| node.membership != Membership::Retired);
+        if active.count() >= NODES_MAX {
             return None;
         }
         let smp = self.fault_mix.rng_for(Fault::AddNode).u16(1..=2);
-        Some(self.add_machine(smp))
+        Some(self.add_joining_node(smp))
     }
 
     /// Adds a machine with `smp` cores, and returns the operation by which it joins.
-    pub(super) fn add_machine(&mut self, smp: u16) -> PlacementOperation {
+    pub(super) fn add_joining_node(&mut self, smp: u16) -> PlacementOperation {
         let id = NodeId(self.nodes.keys().map(|id| id.0).max().unwrap_or_default() + 1);
         let random = self.fault_mix.rng_for(Fault::AddNode);
         let clock = NodeClock::new(Time(0), Micros(random.u64(0..1_000_000_000)));

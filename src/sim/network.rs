@@ -7,7 +7,7 @@
 //!
 //! - A packet arrives when it is due, never before one sent earlier. A lost packet is retransmitted, which delays it
 //!   and all later packets.
-//! - A `Route` is one direction between two hosts. Packets on a cut route wait until it is restored. Neither end is
+//! - A `HostRoute` is one direction between two hosts. Packets on a cut route wait until it is restored. Neither end is
 //!   notified, so only the failure detector reacts.
 //! - A connection that *breaks* loses packets in flight, and both ends are notified.
 //! - A host without power is silent; a host without a process resets the connection.
@@ -38,14 +38,14 @@ pub(super) enum Side {
 }
 
 /// One direction between two hosts: source and destination.
-pub(super) type Route = (NodeId, NodeId);
+pub(super) type HostRoute = (NodeId, NodeId);
 
 /// A packet that has reached its destination.
 #[derive(Debug)]
 pub(super) struct Delivery {
     pub(super) wire: WireId,
     /// The receiving end of the connection.
-    pub(super) side: Side,
+    pub(super) receiving_side: Side,
     /// The receiving host.
     pub(super) host: NodeId,
     pub(super) packet: Packet,
@@ -56,9 +56,9 @@ pub(super) struct Network {
     connections: BTreeMap<WireId, Connection>,
     connections_opened: u64,
     /// The scheduled packet arrivals, by connection and receiving end: at least one per packet that is not stalled.
-    arrivals: Schedule<(WireId, Side)>,
+    packet_arrivals: Schedule<(WireId, Side)>,
     /// The number of active partitions that block each route.
-    blocked_routes: VecMap<Route, u32>,
+    blocked_routes: VecMap<HostRoute, u32>,
     /// The outbound and inbound bandwidth limits of the hosts that have any.
     bandwidth_limits: VecMap<NodeId, [BandwidthLimit; 2]>,
     pub(super) conditions: LinkQuality,
@@ -103,7 +103,7 @@ impl Network {
         Self {
             connections: BTreeMap::new(),
             connections_opened: 0,
-            arrivals: Schedule::new(),
+            packet_arrivals: Schedule::new(),
             blocked_routes: VecMap::new(),
             bandwidth_limits: VecMap::new(),
             conditions,
@@ -153,7 +153,7 @@ impl Network {
 
     fn enqueue(&mut self, now: Time, wire: WireId, from: Side, packet: Packet) {
         let to = from.other();
-        let mut delay = self.conditions.delay(&mut self.random);
+        let mut delay = self.conditions.sample_packet_latency(&mut self.random);
         if !self.is_lossy && percent_chance(&mut self.random, self.conditions.lost_percent) {
             self.packet_faults.retransmitted += 1;
             delay.0 += self.conditions.resend_delay(&mut self.random).0;
@@ -169,7 +169,7 @@ impl Network {
         stream.last_arrival_at = stream.last_arrival_at.max(passed + delay);
         stream.packets.push_back((stream.last_arrival_at, packet));
         if !stream.is_blocked {
-            self.arrivals.push(stream.last_arrival_at, (wire, to));
+            self.packet_arrivals.push(stream.last_arrival_at, (wire, to));
         }
     }
 
@@ -251,7 +251,7 @@ impl Network {
     }
 
     /// Returns the connecting and the accepting host, if the connection still exists.
-    pub(super) fn route_of(&self, wire: WireId) -> Option<Route> {
+    pub(super) fn route_of(&self, wire: WireId) -> Option<HostRoute> {
         self.connections.get(&wire).map(|connection| connection.hosts.into())
     }
 
@@ -264,12 +264,12 @@ impl Network {
         }
     }
 
-    pub(super) fn cut_route(&mut self, route: Route) {
+    pub(super) fn cut_route(&mut self, route: HostRoute) {
         *self.blocked_routes.entry(route).or_default() += 1;
     }
 
     /// Undoes one `cut_route`. Blocked packets are retransmitted shortly.
-    pub(super) fn restore_route(&mut self, now: Time, route: Route) {
+    pub(super) fn restore_route(&mut self, now: Time, route: HostRoute) {
         let Some(count) = self.blocked_routes.get_mut(&route) else { return };
         *count -= 1;
         if *count > 0 {
@@ -287,7 +287,7 @@ impl Network {
                 let resumed = now + self.conditions.resend_delay(&mut self.random);
                 for (due, _) in &mut stream.packets {
                     *due = resumed.max(*due);
-                    self.arrivals.push(*due, (wire, to));
+                    self.packet_arrivals.push(*due, (wire, to));
                 }
                 stream.last_arrival_at = resumed.max(stream.last_arrival_at);
             }
@@ -302,13 +302,13 @@ impl Network {
 
     /// Returns the time of the next packet arrival, if any.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.arrivals.next_at()
+        self.packet_arrivals.next_at()
     }
 
     /// Returns the next packet that has arrived by `now`, if any.
     pub(super) fn poll(&mut self, now: Time) -> Option<Delivery> {
-        while self.arrivals.next_at().is_some_and(|at| at <= now) {
-            let (_, (wire, side)) = self.arrivals.pop().expect("just seen");
+        while self.packet_arrivals.next_at().is_some_and(|at| at <= now) {
+            let (_, (wire, side)) = self.packet_arrivals.pop().expect("just seen");
             if let Some(delivery) = self.try_deliver(now, wire, side) {
                 return Some(delivery);
             }
@@ -316,10 +316,11 @@ impl Network {
         None
     }
 
-    fn try_deliver(&mut self, now: Time, wire: WireId, side: Side) -> Option<Delivery> {
+    fn try_deliver(&mut self, now: Time, wire: WireId, receiving_side: Side) -> Option<Delivery> {
         let connection = self.connections.get_mut(&wire)?;
-        let (host, from) = (connection.hosts[side.index()], connection.hosts[side.other().index()]);
-        let stream = &mut connection.streams[side.index()];
+        let host = connection.hosts[receiving_side.index()];
+        let from = connection.hosts[receiving_side.other().index()];
+        let stream = &mut connection.streams[receiving_side.index()];
         if stream.is_blocked || stream.packets.front().is_none_or(|(due, _)| *due > now) {
             return None;
         }
@@ -329,7 +330,8 @@ impl Network {
             return None;
         }
         let (_, packet) = stream.packets.pop_front()?;
-        (!connection.closed[side.index()]).then_some(Delivery { wire, side, host, packet })
+        let is_open = !connection.closed[receiving_side.index()];
+        is_open.then_some(Delivery { wire, receiving_side, host, packet })
     }
 }
 
@@ -359,7 +361,8 @@ mod tests {
 
     /// Returns the first byte of each packet that reaches `side` by `until`.
     fn received(network: &mut Network, until: u64, side: Side) -> Vec<u8> {
-        let arrived = std::iter::from_fn(|| network.poll(Time(until))).filter(|it| it.side == side);
+        let arrived =
+            std::iter::from_fn(|| network.poll(Time(until))).filter(|it| it.receiving_side == side);
         arrived.filter_map(|it| it.packet.bytes().first().copied()).collect()
     }
 
@@ -437,7 +440,7 @@ mod tests {
             network.break_connection(Time(0), wire);
             let deliveries = std::iter::from_fn(|| network.poll(Time(10_000_000)));
             let mut ends = deliveries.filter(|it| matches!(it.packet, Packet::Closed));
-            assert!(ends.any(|end| end.side == Side::Callee));
+            assert!(ends.any(|end| end.receiving_side == Side::Callee));
         }
     }
 

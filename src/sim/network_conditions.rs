@@ -46,7 +46,7 @@ impl LinkQuality {
     }
 
     /// Samples the latency of one packet.
-    pub(super) fn delay(&self, random: &mut fastrand::Rng) -> Micros {
+    pub(super) fn sample_packet_latency(&self, random: &mut fastrand::Rng) -> Micros {
         let spike = percent_chance(random, self.spike_percent);
         let spike = if spike { random.u64(0..=self.latency_spike_max.0) } else { 0 };
         Micros(self.latency.0 + random.u64(0..=self.jitter.0) + spike)

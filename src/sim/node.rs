@@ -24,7 +24,7 @@ use super::inbox::InboxItem;
 use super::network::Delivery;
 use super::packet::{Packet, Port};
 use super::peers::stored_incarnations;
-use super::process::{Core, Process};
+use super::process::{Core, SimulatedProcess};
 
 /// The cluster ID of the simulation's initial nodes.
 pub(super) const CLUSTER_ID: ClusterId = ClusterId(0x5075_a235);
@@ -45,7 +45,7 @@ pub(super) struct Node {
     /// Whether the next process crashes while it moves groups between cores, after a change of the core count.
     crashes_in_reshard: bool,
     has_power: bool,
-    pub(super) process: Option<Process>,
+    pub(super) process: Option<SimulatedProcess>,
     /// The node's process while it is still discovering its cluster; `process` is unset meanwhile.
     pub(super) bootstrapper: Option<Bootstrapper>,
     /// The responses to admin requests that have not been collected yet.
@@ -144,13 +144,13 @@ impl Node {
             let mut reactor = Reactor::new(now, config, recovered)?;
             reactor.set_execution_limits(spec.limits);
             reactor.record_cpu_wait(spec.cpu_wait);
-            reactor.step(now, Input::LimitFullMesh { nodes_max: spec.full_mesh_nodes_max });
-            reactor.step(now, Input::CapClusterVersion { version_max: env.version_max });
+            reactor.step(now, Input::SetFullMeshNodeLimit { nodes_max: spec.full_mesh_nodes_max });
+            reactor.step(now, Input::CapClusterVersion { version_max: env.cluster_version_max });
             if spec.concentrates_slots {
-                reactor.step(now, Input::ConcentrateSlotsAtBootstrap);
+                reactor.step(now, Input::GatherSlotsAtBootstrap);
             }
             if spec.has_auto_repair {
-                reactor.step(now, Input::SuperviseAtFirstStart { auto_balance: false });
+                reactor.step(now, Input::SuperviseAtBootstrap { auto_balance: false });
             }
             let traffic_meter = spec.hardware.map(TrafficMeter::new);
             started.push(Core { traffic_meter, ..Core::new(reactor, peering, transport) });
@@ -164,7 +164,7 @@ impl Node {
             env.network.on_power_restored(env.now, self.id);
         }
         let process_id = env.next_process_id();
-        let process = Process::new(self.id, superblock.incarnation, process_id, started);
+        let process = SimulatedProcess::new(self.id, superblock.incarnation, process_id, started);
         let process = self.process.insert(process);
         (process.has_formatted_disk, process.free_disk_bytes) = (was_blank, spec.free_disk_bytes);
         env.trace.log(env.now, || format!("{} starts", self.id));
@@ -188,8 +188,8 @@ impl Node {
         let settings = OpenSettings {
             cluster: self.identity.cluster,
             node: self.identity.node_id,
-            map: &self.startup_map,
-            joining: self.has_joined,
+            fallback_map: &self.startup_map,
+            is_joining_cluster: self.has_joined,
             cores: self.core_count,
             segment_bytes: spec.segment_bytes,
             crashes_in_reshard: std::mem::take(&mut self.crashes_in_reshard),
@@ -205,25 +205,25 @@ impl Node {
         map: &ShardMap,
         superblock: &Superblock,
     ) -> ReactorConfig {
-        let wall_offset = self.clock.wall_offset();
+        let wall_clock_offset_us = self.clock.wall_clock_offset_us();
         let incarnation = superblock.incarnation;
         ReactorConfig {
             cluster: self.identity.cluster,
             node: self.identity.node_id,
             incarnation,
             core,
-            smp: superblock.core_count,
+            core_count: superblock.core_count,
             shard_map: map.clone(),
-            seed: wall_offset ^ now.0 ^ incarnation.0.rotate_left(u32::from(core.0)),
-            wall_offset,
+            seed: wall_clock_offset_us ^ now.0 ^ incarnation.0.rotate_left(u32::from(core.0)),
+            wall_clock_offset_us,
             election_timeout: spec.election_timeout,
             heartbeat_interval: spec.heartbeat_interval,
             lease: spec.read_lease,
             segment_bytes: spec.segment_bytes,
-            log_salt_seed: superblock.log_seed,
+            segment_salt_seed: superblock.segment_salt_seed,
             log_writes_in_flight_max: 4,
             live_segments_max: spec.live_segments_max,
-            entries_memory_max: spec.entries_memory_max,
+            entry_cache_bytes_max: spec.entry_cache_bytes_max,
             memory_max: self.memory_max.unwrap_or(spec.memory_max),
             slot_chunk_bytes: spec.migration_chunk_bytes,
         }
@@ -242,15 +242,16 @@ impl Node {
     fn active_process<'a>(
         &'a mut self,
         env: &'a mut Environment,
-    ) -> Option<(&'a mut Process, IoContext<'a>)> {
-        let (now, wall_offset) = (self.time(env), self.clock.wall_offset());
+    ) -> Option<(&'a mut SimulatedProcess, IoContext<'a>)> {
+        let (now, wall_clock_offset_us) = (self.time(env), self.clock.wall_clock_offset_us());
         let Self { process, disk, replies, .. } = self;
         let process = process.as_mut().filter(|process| !process.is_paused)?;
-        Some((process, IoContext { env, disk, admin_responses: replies, now, wall_offset }))
+        let io = IoContext { env, disk, admin_responses: replies, now, wall_clock_offset_us };
+        Some((process, io))
     }
 
-    /// Whether the node is running, has each replica that `map` gives it, and none of its replicas may have lost data.
-    /// A replica that was added after its group's founding vanishes with its core's log, so it cannot report the loss.
+    /// Whether the node is running, has every replica that `map` gives it, and none of them may have lost data. The map
+    /// is needed because a replica added to an existing group leaves no trace if its core's log is lost.
     pub(super) fn is_intact(&self, map: &ShardMap) -> bool {
         let Some(process) = &self.process else { return false };
         let replicas = || process.cores().flat_map(|core| core.reactor.replicas());
@@ -281,14 +282,15 @@ impl Node {
     ) -> bool {
         let Some((process, mut io)) = self.active_process(env) else { return false };
         let peering = &mut process.core(CoreId(0)).peering;
-        let stored = peering.replace_incarnation(io.clocks(), node, incarnation, io.disk);
+        let stored =
+            peering.replace_incarnation(io.monotonic_and_wall_time(), node, incarnation, io.disk);
         process.pump_peering(CoreId(0), &mut io);
         process.wake(io.env, CoreId(0));
         stored.is_ok()
     }
 
     /// Whether this node has durably accepted `incarnation` as the replacement disk of `node`.
-    pub(super) fn has_readmitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(super) fn has_readmitted_peer(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let known =
             |known: IncarnationRecord| known.incarnation == incarnation && known.generation > 0;
         stored_incarnations(&self.disk).known(node).is_some_and(known)
@@ -336,7 +338,7 @@ impl Node {
     }
 
     /// Returns the running process if its ID is `pid`.
-    pub(super) fn process_with_id(&mut self, pid: Pid) -> Option<&mut Process> {
+    pub(super) fn process_with_id(&mut self, pid: Pid) -> Option<&mut SimulatedProcess> {
         self.process.as_mut().filter(|process| process.id == pid)
     }
 
@@ -385,7 +387,7 @@ impl Node {
         schedule_disk_event(self.id, &self.disk, env);
     }
 
-    pub(super) fn run_core(
+    pub(super) fn run_core_turn(
         &mut self,
         env: &mut Environment,
         pid: Pid,
@@ -426,7 +428,7 @@ impl Node {
                 return self.kill(env);
             }
             if let Some(process) = &mut self.process {
-                process.push_input(env, core, InboxItem::Disk(done));
+                process.push_input(env, core, InboxItem::DiskCompletion(done));
             }
         }
         schedule_disk_event(self.id, &self.disk, env);
@@ -434,31 +436,32 @@ impl Node {
     }
 
     pub(super) fn deliver(&mut self, env: &mut Environment, delivery: Delivery) {
-        let Delivery { wire, side, packet, .. } = delivery;
+        let Delivery { wire, receiving_side, packet, .. } = delivery;
         if !self.has_power {
-            return env.network.close_silently(wire, side);
+            return env.network.close_silently(wire, receiving_side);
         }
         if let Some(bootstrapper) = &mut self.bootstrapper {
-            return bootstrapper.receive(env, wire, side, &packet);
+            return bootstrapper.receive(env, wire, receiving_side, &packet);
         }
-        let Some(process) = &mut self.process else { return env.close(wire, side) };
+        let Some(process) = &mut self.process else { return env.close(wire, receiving_side) };
         if let Packet::Connect(port) = packet {
             process.accept(env, wire, port);
         } else if !process.receive(env, wire, &packet) {
-            env.close(wire, side);
+            env.close(wire, receiving_side);
         }
     }
 }
 
 fn peering_settings(machine: &Node, config: &ReactorConfig) -> sunstar_peering::Settings {
-    let ReactorConfig { cluster, node, incarnation, core, smp, election_timeout, .. } = *config;
+    let ReactorConfig { cluster, node, incarnation, core, core_count, election_timeout, .. } =
+        *config;
     let resp_address = Some(Port::Redis.address(machine.id));
     sunstar_peering::Settings {
         cluster,
         node,
         incarnation,
         core,
-        smp,
+        core_count,
         election_timeout,
         resp_address,
         plain_address: None,
@@ -485,13 +488,12 @@ mod tests {
         while !world.nodes[&id].is_intact(&world.env.newest_map) {
             world.step();
         }
-        assert!(
-            !world.nodes[&id].is_intact(&World::new(7, ClusterSpec::small(1, 2)).env.newest_map)
-        );
+        let map = World::new(7, ClusterSpec::small(1, 2)).shard_map().clone();
+        assert!(!world.nodes[&id].is_intact(&map));
     }
 
     #[test]
-    fn a_stale_turn_is_ignored_after_a_restart_with_fewer_cores() {
+    fn stale_core_wakeup_is_ignored_after_a_restart_with_fewer_cores() {
         let id = NodeId(1);
         let mut world = World::new(7, ClusterSpec { cores: vec![3], ..ClusterSpec::small(1, 1) });
         let step_until = |world: &mut World, done: &dyn Fn(&Node) -> bool| {
@@ -510,7 +512,8 @@ mod tests {
         node.set_core_count(1, false);
         world.kill(id);
         world.restart_in(Micros(1), id);
-        let runs_anew = |process: &Process| process.id != earlier && process.core_count() == 1;
+        let runs_anew =
+            |process: &SimulatedProcess| process.id != earlier && process.core_count() == 1;
         step_until(&mut world, &|node| node.process.as_ref().is_some_and(runs_anew));
         assert!(world.now() < late, "the turn is still to come");
         while world.now() <= late {

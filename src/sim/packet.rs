@@ -10,7 +10,7 @@ pub(super) enum Packet {
     /// The connection request, like TCP's SYN.
     Connect(Port),
     /// The remote kernel has accepted the connection.
-    Accepted,
+    ConnectionAccepted,
     /// An arbitrary chunk of the connection's byte stream.
     Bytes(Vec<u8>),
     /// A reactor's messages to a peer from one event-loop turn. They are whole frames, so a lossy link can drop them.
@@ -32,7 +32,7 @@ impl Port {
     }
 
     /// Parses an address made by [`address`](Self::address).
-    pub(super) fn resolve(address: &str) -> Option<(NodeId, Self)> {
+    pub(super) fn parse_address(address: &str) -> Option<(NodeId, Self)> {
         let (host, number) = address.split_once(':')?;
         let mut ports = [Self::Client, Self::Peer, Self::Redis].into_iter();
         Some((host.parse().ok()?, ports.find(|&port| number.parse() == Ok(port as u16))?))
@@ -44,7 +44,7 @@ impl Packet {
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Connect(_) => "call",
-            Self::Accepted => "accepted",
+            Self::ConnectionAccepted => "accepted",
             Self::Bytes(_) => "bytes",
             Self::Batch(_) => "batch",
             Self::Closed => "end",

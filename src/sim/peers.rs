@@ -1,17 +1,17 @@
 //! Drives a core's [`Peering`](sunstar_peering::Peering), which makes every decision about other nodes.
 
 use sunstar_base::CoreId;
-use sunstar_peering::{Incarnations, Output, ReachedNode, Storage};
+use sunstar_peering::{IncarnationStorage, Output, PeerIncarnationTable, ReachedNode};
 use sunstar_reactor::{Input, PeerSend};
 
 use super::disk::{Disk, FileName};
 use super::event_loop::IoContext;
 use super::inbox::InboxItem;
 use super::packet::Packet;
-use super::process::Process;
+use super::process::SimulatedProcess;
 use super::sockets::SocketRole;
 
-impl Process {
+impl SimulatedProcess {
     /// Performs the I/O that the core's `Peering` requests. Must be called after every change to the `Peering`.
     pub(super) fn pump_peering(&mut self, core: CoreId, io: &mut IoContext<'_>) {
         let (me, now) = (self.node, io.now);
@@ -23,7 +23,7 @@ impl Process {
                     self.core(core).peering.handle_dial(now, dial, Some(wire));
                 }
                 Output::Send(wire, bytes) => {
-                    self.sent_traffic.link_control.add(&bytes);
+                    self.sent_traffic.handshakes_and_pings.add(&bytes);
                     self.send_bytes(out, wire, &bytes);
                 }
                 Output::Close(wire, ending) => {
@@ -37,16 +37,29 @@ impl Process {
                         out.send_to_core(self.address(other), item);
                     }
                 }
-                Output::NodeUp(ReachedNode { node, incarnation, is_first_incarnation, smp }) => {
-                    let is_first = is_first_incarnation;
-                    self.core(core).step(now, Input::NodeUp { node, incarnation, is_first, smp });
+                Output::NodeUp(ReachedNode {
+                    node,
+                    incarnation,
+                    is_first_incarnation,
+                    core_count,
+                }) => {
+                    let is_original_disk = is_first_incarnation;
+                    self.core(core).step(
+                        now,
+                        Input::NodeUp {
+                            node,
+                            incarnation,
+                            is_first_incarnation: is_original_disk,
+                            core_count,
+                        },
+                    );
                 }
                 Output::NodeDown(node) => self.core(core).step(now, Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.core(core).step(now, Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
                     self.core(core).step(now, Input::MapReceived { epoch, bytes: &bytes });
                 }
-                Output::RivalCluster(rival) => self.conflicting_cluster = Some(rival),
+                Output::RivalClusterFound(rival) => self.rival_cluster = Some(rival),
             }
         }
     }
@@ -60,7 +73,7 @@ impl Process {
     }
 }
 
-impl Storage for Disk {
+impl IncarnationStorage for Disk {
     fn store(&mut self, text: &str) -> bool {
         if self.is_full() {
             return false;
@@ -71,8 +84,8 @@ impl Storage for Disk {
     }
 }
 
-pub(super) fn stored_incarnations(disk: &Disk) -> Incarnations {
+pub(super) fn stored_incarnations(disk: &Disk) -> PeerIncarnationTable {
     let bytes = disk.read_root_file(FileName::Peers).unwrap_or_default();
     let text = String::from_utf8(bytes).expect("written as text");
-    Incarnations::parse(&text).expect("as it was written")
+    PeerIncarnationTable::parse(&text).expect("as it was written")
 }

@@ -13,7 +13,7 @@ use sunstar_raft::Lease;
 
 use super::cluster_spec::ClusterSpec;
 use super::gateway::GatewayConfig;
-use super::lasting_fault::LastingFault;
+use super::lasting_fault::LastingFaultKind;
 use super::workload::Workload;
 
 /// A run's configuration, derived from its seed.
@@ -29,7 +29,7 @@ pub(super) struct RunPlan {
     pub(super) fault_duration: Micros,
     pub(super) client_lifetime: Micros,
     /// How long the cluster stays at its first version, in runs that test an upgrade.
-    pub(super) upgrade_after: Option<Micros>,
+    pub(super) version_upgrade_delay: Option<Micros>,
 }
 
 /// The approximate number of commands per run, which dominates the run's cost.
@@ -37,14 +37,14 @@ const COMMANDS_PER_RUN: std::ops::Range<u64> = 300..2_500;
 
 const PIPELINE_PAUSES_PER_RUN: u64 = 100;
 
-/// The typical and maximum duration of one shard map change in a run with many of them.
-const MAP_CHANGE_TIME: Micros = Micros::from_millis(400);
-const MAP_CHANGE_TIME_MAX: Micros = Micros::from_secs(20);
+/// The typical and maximum time for one shard map change, in simulations that change the map constantly.
+const MAP_CHANGE_DURATION: Micros = Micros::from_millis(400);
+const MAP_CHANGE_DURATION_MAX: Micros = Micros::from_secs(20);
 
 /// An instruction limit high enough for a script to exhaust its memory. That costs every replica a tenth of a second,
-/// so only one in `HIGH_WORK_ONE_IN` runs uses it.
+/// so only one in `HIGH_INSTRUCTIONS_ONE_IN` runs uses it.
 pub(super) const HIGH_INSTRUCTION_LIMIT: u64 = 50_000_000;
-const HIGH_WORK_ONE_IN: u8 = 32;
+const HIGH_INSTRUCTIONS_ONE_IN: u8 = 32;
 
 /// The minimum per-request instruction limit for the clients that test lists, hashes and sets.
 const COLLECTIONS_INSTRUCTION_LIMIT: u64 = 3_000_000;
@@ -52,11 +52,11 @@ const COLLECTIONS_INSTRUCTION_LIMIT: u64 = 3_000_000;
 /// The odds (one in N) of low-memory nodes, in runs with small values that start at the newest cluster version.
 const LOW_MEMORY_ONE_IN: u8 = 3;
 
-/// The odds (one in N) that a run starts with all slots in one group, if its gateways forward commands.
-const SINGLE_OWNER_ONE_IN: u8 = 4;
+/// One in this many runs starts with all slots in one group, among the runs whose gateways forward commands.
+const ALL_SLOTS_IN_ONE_GROUP_ONE_IN: u8 = 4;
 
-/// One run in this many reports CPU contention to its cores, which makes them pace their replication rounds.
-const CPU_WAIT_ONE_IN: u8 = 4;
+/// One run in this many simulates CPU contention, which makes the cores delay requests to replicate them in batches.
+const CPU_CONTENTION_ONE_IN: u8 = 4;
 
 impl RunPlan {
     pub(super) fn from_seed(seed: u64) -> Self {
@@ -70,17 +70,17 @@ impl RunPlan {
             fault_duration.0 * workload.clients as u64 / random.u64(COMMANDS_PER_RUN);
         let client_lifetime = Micros::from_secs(random.u64(5..60));
         let options = client_options(&mut random, spec.election_timeout);
-        let upgrade_after =
+        let version_upgrade_delay =
             (random.u32(..4) == 0).then(|| Micros(random.u64(..2 * fault_duration.0)));
         let (redis_workload, gateway_config) =
             random_redis_setup(&mut random, &workload, fault_duration);
         spec.limits = random_limits(seed, gateway_config.is_some());
-        if upgrade_after.is_none() && workload.value_bytes_max < 1_000 {
+        if version_upgrade_delay.is_none() && workload.value_bytes_max < 1_000 {
             maybe_shrink_memory(&mut spec, &mut random);
         }
         spec.concentrates_slots = gateway_config.is_some_and(|it| it.forwards_commands)
-            && random.u8(..SINGLE_OWNER_ONE_IN) == 0;
-        if random.u8(..CPU_WAIT_ONE_IN) == 0 {
+            && random.u8(..ALL_SLOTS_IN_ONE_GROUP_ONE_IN) == 0;
+        if random.u8(..CPU_CONTENTION_ONE_IN) == 0 {
             spec.cpu_wait = Micros::from_millis(1);
         }
         if random.bool() {
@@ -94,19 +94,20 @@ impl RunPlan {
             client_options: options,
             fault_duration,
             client_lifetime,
-            upgrade_after,
+            version_upgrade_delay,
         }
     }
 
     /// Derives the plan of a lasting-fault run, with enough nodes that some groups are unaffected.
-    pub(super) fn for_lasting_fault(seed: u64, kind: LastingFault) -> Self {
+    pub(super) fn for_lasting_fault(seed: u64, kind: LastingFaultKind) -> Self {
+        use LastingFaultKind::{Clocks, Laggard, Link, Loss, Quorum, Sessions};
         let mut random = fastrand::Rng::with_seed(seed ^ 0x73_6965_6765);
         let mut spec = random_spec(&mut random);
         let (nodes, groups) = match kind {
-            LastingFault::Laggard if random.u32(..4) == 0 => (20, 60),
-            LastingFault::Laggard | LastingFault::Loss => (8, 8),
-            LastingFault::Quorum | LastingFault::Sessions => (3, random.u32(2..=3)),
-            LastingFault::Link | LastingFault::Clocks => (random.usize(3..=6), random.u32(2..=5)),
+            Laggard if random.u32(..4) == 0 => (20, 60),
+            Laggard | Loss => (8, 8),
+            Quorum | Sessions => (3, random.u32(2..=3)),
+            Link | Clocks => (random.usize(3..=6), random.u32(2..=5)),
             _ => (7, 7),
         };
         spec.cores = spec.cores.iter().copied().cycle().take(nodes).collect();
@@ -123,8 +124,8 @@ impl RunPlan {
         let (redis_workload, gateway_config) =
             random_redis_setup(&mut random, &workload, fault_duration);
         spec.limits = random_limits(seed, gateway_config.is_some());
-        if kind == LastingFault::Memory {
-            // The probe of expired-key removal sets thousands of keys in one transaction.
+        if kind == LastingFaultKind::Memory {
+            // Raise the limits, because the check that expired keys get removed sets thousands of keys in one transaction.
             spec.limits = Limits { work_max: 16_000_000, ..spec.limits };
             set_reply_max(&mut spec.limits, 64 << 10);
             spec.limits.time_slice_work = spec.limits.time_slice_work.max(10_000);
@@ -137,12 +138,12 @@ impl RunPlan {
             client_options: options,
             fault_duration,
             client_lifetime: fault_duration,
-            upgrade_after: None,
+            version_upgrade_delay: None,
         }
     }
 
-    /// Configures the run to test pipeline ordering while slots first spread from one group to the empty groups.
-    pub(super) fn enable_spreading(&mut self) {
+    /// Sets up a test of pipeline order during migration: all slots start in one group, and then spread to the others.
+    pub(super) fn enable_slot_spreading(&mut self) {
         self.spec.cores.truncate(3);
         (self.spec.groups, self.spec.concentrates_slots) = (self.spec.groups.max(2), true);
         self.add_redis_clients();
@@ -155,9 +156,10 @@ impl RunPlan {
     }
 
     fn add_redis_clients(&mut self) {
-        let timeout = self.gateway_config.map_or(Micros::from_secs(4), |it| it.timeout);
-        (self.gateway_config, self.upgrade_after) =
-            (Some(GatewayConfig { forwards_commands: true, timeout }), None);
+        let command_timeout =
+            self.gateway_config.map_or(Micros::from_secs(4), |it| it.command_timeout);
+        (self.gateway_config, self.version_upgrade_delay) =
+            (Some(GatewayConfig { forwards_commands: true, command_timeout }), None);
         self.spec.limits.work_max = self.spec.limits.work_max.max(COLLECTIONS_INSTRUCTION_LIMIT);
         self.fault_duration = Micros::from_secs(15);
         self.redis_workload =
@@ -165,16 +167,16 @@ impl RunPlan {
     }
 
     /// Configures the run to test automatic repair and balancing: adds spare nodes, and time for many map changes.
-    pub(super) fn make_supervised(&mut self) {
+    pub(super) fn enable_supervision(&mut self) {
         self.spec.cores = self.spec.cores.iter().copied().cycle().take(6).collect();
         (self.spec.groups, self.fault_duration) = (self.spec.groups.max(2), Micros::from_secs(60));
     }
 
     /// Makes the run long and large enough for `changes` shard map changes.
-    pub(super) fn extend_for_map_changes(&mut self, changes: u64) {
+    pub(super) fn make_room_for_map_changes(&mut self, changes: u64) {
         self.spec.groups = self.spec.groups.max(2);
-        self.fault_duration = Micros(changes * MAP_CHANGE_TIME_MAX.0);
-        let expected = changes * MAP_CHANGE_TIME.0;
+        self.fault_duration = Micros(changes * MAP_CHANGE_DURATION_MAX.0);
+        let expected = changes * MAP_CHANGE_DURATION.0;
         self.workload.pause_us =
             expected * self.workload.clients as u64 / (COMMANDS_PER_RUN.end + 3 * changes);
         self.redis_workload.pause_us =
@@ -193,17 +195,17 @@ fn random_spec(random: &mut fastrand::Rng) -> ClusterSpec {
     spec.heartbeat_interval = Micros(election_timeout.0 / 10);
     spec.read_lease = (random.u32(0..3) == 0).then_some(Lease { drift_percent: 10 });
     spec.live_segments_max = random.usize(2..6);
-    spec.entries_memory_max = 16 << (10 + random.u32(0..6));
+    spec.entry_cache_bytes_max = 16 << (10 + random.u32(0..6));
     spec.lossy_links = random.u32(0..4) == 0;
     spec.migration_chunk_bytes = 64 << random.u32(0..13);
     spec
 }
 
-/// Picks per-command resource limits that only the requests meant to test them can reach. In half of the runs, time
-/// slices are so short that even an ordinary request must yield.
+/// Picks random per-command resource limits, high enough that only deliberate limit tests hit them. In half of the
+/// runs, time slices are so short that even an ordinary request is suspended midway.
 fn random_limits(seed: u64, has_collections: bool) -> Limits {
     let mut random = fastrand::Rng::with_seed(seed ^ 0x6c69_6d69_7473);
-    let is_ample = random.u8(..HIGH_WORK_ONE_IN) == 0;
+    let is_ample = random.u8(..HIGH_INSTRUCTIONS_ONE_IN) == 0;
     let work_min = if has_collections { COLLECTIONS_INSTRUCTION_LIMIT } else { 200_000 };
     let slice_bits = if is_ample {
         15..20
@@ -251,7 +253,7 @@ fn random_redis_setup(
     let clients = if random.bool() { random.usize(2..=4) } else { 0 };
     let forwards_commands = random.bool();
     let gateways =
-        GatewayConfig { forwards_commands, timeout: Micros::from_secs(random.u64(1..=4)) };
+        GatewayConfig { forwards_commands, command_timeout: Micros::from_secs(random.u64(1..=4)) };
     let pause_us = fault_time.0 * clients as u64 / PIPELINE_PAUSES_PER_RUN;
     (workload.for_redis(clients, pause_us), (clients > 0).then_some(gateways))
 }
@@ -261,8 +263,8 @@ fn random_lane_count(seed: u64) -> u16 {
     [1, 1, 1, 1, 2, 3][fastrand::Rng::with_seed(seed ^ 0x006c_616e_6573).usize(0..6)]
 }
 
-/// Picks the log segment size. Reactors batch at most half a segment into an entry, so only the clients' largest single
-/// frame has to fit.
+/// Picks a random log segment size that fits the clients' largest request frame. That is enough, because servers batch
+/// frames into a log entry only up to half a segment.
 fn random_segment_bytes(random: &mut fastrand::Rng, workload: &Workload) -> u64 {
     let least = if workload.value_bytes_max > 1_000 { 2 << 20 } else { 256 << 10 };
     least << random.u32(0..3)
@@ -325,8 +327,7 @@ mod tests {
 
     #[test]
     fn plans_are_deterministic_and_differ_between_seeds() {
-        let plans: BTreeSet<String> =
-            (0..50).map(|seed| RunPlan::from_seed(seed).to_string()).collect();
+        let plans: BTreeSet<_> = (0..50).map(|seed| RunPlan::from_seed(seed).to_string()).collect();
         assert_eq!(plans.len(), 50);
         assert!((0..50).all(|seed| plans.contains(&RunPlan::from_seed(seed).to_string())));
         let some = |word: &str| plans.iter().filter(|plan| plan.contains(word)).count();

@@ -12,10 +12,13 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 
+use self::ProbeStep::{
+    CountKeys, CreateKey, Exec, Get, SetExpiringKeys, SetKeyWithTtl, Watch, Write, WriteDuringWatch,
+};
 use super::redis_calls::other_key_in_slot;
 use super::world::World;
 
-/// The deadline of a write that must succeed: five seconds of slot downtime, and five for the client to find the slot.
+/// The timeout of a write that must succeed: 5 s for its slot to be unavailable, plus 5 s to find the slot's owner.
 const WRITE_TIMEOUT: Micros = Micros::from_secs(10);
 
 const TTL_TOLERANCE: Micros = Micros::from_millis(100);
@@ -39,7 +42,7 @@ pub(super) type Violation = (&'static str, String);
 #[derive(Debug)]
 pub(super) struct GuaranteeProbe {
     guarantee: Guarantee,
-    /// The other clients' keys. This checking client puts its own keys in the same slots.
+    /// The keys of the main workload. The probe picks its own keys so that they hash to the same slots.
     workload_keys: Vec<Vec<u8>>,
     /// The key of the current check. It is never reused, since a request of unknown outcome may execute at any time.
     key: Vec<u8>,
@@ -53,20 +56,20 @@ pub(super) struct GuaranteeProbe {
 /// The current or next request of a client that checks a guarantee such as availability or TTL accuracy.
 #[derive(Clone, Debug)]
 enum ProbeStep {
-    /// A write that checks availability. Its deadline counts from `required_since`, when its slot had to be available.
-    Write { required_since: Time },
-    /// Sets a key with a TTL. `prior_downtime` is the total time for which its slot has been unserved so far.
-    Set { ttl: Micros, prior_downtime: Micros },
+    /// A write that checks availability. Its deadline counts from `must_be_available_since`, when its slot had to be available.
+    Write { must_be_available_since: Time },
+    /// Sets a key with a TTL. `slot_downtime_at_start` is the total time for which its slot has been unserved so far.
+    SetKeyWithTtl { ttl: Micros, slot_downtime_at_start: Micros },
     /// Reads a key that must expire within `expiry_range`, plus any time for which its slot was frozen for migration.
-    Get { expiry_range: (Time, Time), prior_downtime: Micros },
+    Get { expiry_range: (Time, Time), slot_downtime_at_start: Micros },
     /// Creates the key that will be watched.
     CreateKey,
     /// Reads the key's version with `WATCH`.
-    Watch { exists: bool },
+    Watch { key_exists: bool },
     /// Sends a write that changes the watched key only if `changes_key` is set.
-    InterfereWithWatch { exists: bool, version: Vec<u8>, changes_key: bool },
+    WriteDuringWatch { key_exists: bool, watched_key_version: Vec<u8>, changes_key: bool },
     /// Sends a transaction, which must abort exactly if the watched key changed.
-    Exec { version: Vec<u8>, key_changed: bool },
+    Exec { watched_key_version: Vec<u8>, key_changed: bool },
     /// Sets many keys that expire at once.
     SetExpiringKeys,
     /// Counts the slot's keys, to check that the expired ones were removed.
@@ -80,7 +83,7 @@ impl GuaranteeProbe {
         world: &World,
         random: fastrand::Rng,
     ) -> Self {
-        let (key, step, now) = (Vec::new(), ProbeStep::CreateKey, world.now());
+        let (key, step, now) = (Vec::new(), CreateKey, world.now());
         let mut probe =
             Self { guarantee, workload_keys, key, step, due_at: Some(now), sent_at: now, random };
         probe.step = probe.start_check(world);
@@ -98,47 +101,47 @@ impl GuaranteeProbe {
         let key = &self.key[..];
         let (set, delete) = (call_of([b"SET", key, b"v"]), call_of([b"DEL", key]));
         let call = match &self.step {
-            ProbeStep::Write { .. }
-            | ProbeStep::CreateKey
-            | ProbeStep::InterfereWithWatch { exists: true, changes_key: true, .. } => set,
-            ProbeStep::Set { ttl, .. } => {
+            Write { .. }
+            | CreateKey
+            | WriteDuringWatch { key_exists: true, changes_key: true, .. } => set,
+            SetKeyWithTtl { ttl, .. } => {
                 call_of([b"SET", key, b"v", b"PX", (ttl.0 / 1_000).to_string().as_bytes()])
             }
-            ProbeStep::Get { .. } => call_of([b"GET", key]),
-            ProbeStep::Watch { .. } => call_of([b"WATCH", key]),
-            ProbeStep::InterfereWithWatch { exists: false, changes_key: true, .. } => {
+            Get { .. } => call_of([b"GET", key]),
+            Watch { .. } => call_of([b"WATCH", key]),
+            WriteDuringWatch { key_exists: false, changes_key: true, .. } => {
                 call_of([&b"EXEC"[..], b"0", &set, &delete])
             }
             // The key's value `v` already has bit 0 clear, so this `SETBIT` does not modify the watched key.
-            ProbeStep::InterfereWithWatch { exists: true, .. } => {
-                call_of([b"SETBIT", key, b"0", b"0"])
+            WriteDuringWatch { key_exists: true, .. } => call_of([b"SETBIT", key, b"0", b"0"]),
+            WriteDuringWatch { .. } => delete,
+            Exec { watched_key_version, .. } => {
+                call_of([b"EXEC", &b"1"[..], key, watched_key_version, &delete])
             }
-            ProbeStep::InterfereWithWatch { .. } => delete,
-            ProbeStep::Exec { version, .. } => call_of([b"EXEC", &b"1"[..], key, version, &delete]),
-            ProbeStep::SetExpiringKeys => {
+            SetExpiringKeys => {
                 let name = |number: usize| [key, number.to_string().as_bytes()].concat();
                 let sets = (0..EXPIRING_KEY_COUNT)
                     .map(|it| call_of([b"SET", &name(it)[..], b"", b"PX", b"1"]));
                 call_of([b"EXEC".to_vec(), b"0".to_vec()].into_iter().chain(sets))
             }
-            ProbeStep::CountKeys => call_of(["COUNTSLOT"]),
+            CountKeys => call_of(["COUNTSLOT"]),
         };
-        let reads = matches!(self.step, ProbeStep::Get { .. } | ProbeStep::CountKeys);
+        let reads = matches!(self.step, Get { .. } | CountKeys);
         Some((self.key.clone(), call, reads))
     }
 
     /// Fails if a write that must succeed is overdue.
     pub(super) fn check_overdue(&mut self, world: &World) -> Result<(), Violation> {
         let (slot, now) = (self.slot(), world.now());
-        let ProbeStep::Write { required_since } = &mut self.step else { return Ok(()) };
-        if !world.must_serve(slot) {
-            *required_since = now;
+        let Write { must_be_available_since } = &mut self.step else { return Ok(()) };
+        if !world.must_accept_writes_to(slot) {
+            *must_be_available_since = now;
         }
-        if *required_since + WRITE_TIMEOUT >= now {
+        if *must_be_available_since + WRITE_TIMEOUT >= now {
             return Ok(());
         }
         let (holder, owner) =
-            (world.invariants.slot_owners.serving_group(slot), world.map().group_of(slot));
+            (world.invariants.slot_owners.serving_group(slot), world.shard_map().group_of(slot));
         let detail =
             format!("{slot} is with {holder:?}, for {owner}\n{}", world.describe_replicas());
         Err(("a slot takes no write while a fault lasts elsewhere", detail))
@@ -153,19 +156,17 @@ impl GuaranteeProbe {
         let now = world.now();
         let mut next_at = now + Micros(self.random.u64(1_000..600_000));
         self.step = match (self.step.clone(), reply) {
-            (step @ ProbeStep::Write { .. }, None) if world.must_serve(self.slot()) => step,
-            (ProbeStep::Write { .. }, _)
+            (step @ Write { .. }, None) if world.must_accept_writes_to(self.slot()) => step,
+            (Write { .. }, _)
             | (_, None)
-            | (ProbeStep::Exec { key_changed: true, .. }, Some(Reply::Null))
-            | (ProbeStep::Exec { key_changed: false, .. }, Some(Reply::Array(_))) => {
-                self.start_check(world)
+            | (Exec { key_changed: true, .. }, Some(Reply::Null))
+            | (Exec { key_changed: false, .. }, Some(Reply::Array(_))) => self.start_check(world),
+            (SetKeyWithTtl { ttl, slot_downtime_at_start }, Some(Reply::Simple(_))) => {
+                Get { expiry_range: (self.sent_at + ttl, now + ttl), slot_downtime_at_start }
             }
-            (ProbeStep::Set { ttl, prior_downtime }, Some(Reply::Simple(_))) => {
-                ProbeStep::Get { expiry_range: (self.sent_at + ttl, now + ttl), prior_downtime }
-            }
-            (step @ ProbeStep::Get { expiry_range, prior_downtime }, Some(Reply::Bulk(_))) => {
+            (step @ Get { expiry_range, slot_downtime_at_start }, Some(Reply::Bulk(_))) => {
                 let (_, last) = expiry_range;
-                let moving = Micros(self.slot_downtime(world).0 - prior_downtime.0);
+                let moving = Micros(self.slot_downtime(world).0 - slot_downtime_at_start.0);
                 if self.sent_at > last + moving + TTL_TOLERANCE {
                     let overdue = self.sent_at.since(last);
                     return Err(self.violation("a key is read after its time", overdue));
@@ -175,36 +176,34 @@ impl GuaranteeProbe {
                     next_at.min((now + Micros(30_000)).max(Time(last.0 - 2 * TTL_TOLERANCE.0)));
                 step
             }
-            (ProbeStep::Get { expiry_range: (first, _), .. }, Some(Reply::Null)) => {
+            (Get { expiry_range: (first, _), .. }, Some(Reply::Null)) => {
                 if now + TTL_TOLERANCE < first {
                     return Err(self.violation("a key is gone before its time", first.since(now)));
                 }
                 self.start_check(world)
             }
-            (ProbeStep::CreateKey, Some(Reply::Simple(_))) => ProbeStep::Watch { exists: true },
-            (ProbeStep::Watch { exists }, Some(Reply::Array(versions))) => match &versions[..] {
-                [Reply::Bulk(version)] => ProbeStep::InterfereWithWatch {
-                    exists,
-                    version: version.clone(),
+            (CreateKey, Some(Reply::Simple(_))) => Watch { key_exists: true },
+            (Watch { key_exists }, Some(Reply::Array(versions))) => match &versions[..] {
+                [Reply::Bulk(watched_key_version)] => WriteDuringWatch {
+                    key_exists,
+                    watched_key_version: watched_key_version.clone(),
                     changes_key: self.random.bool(),
                 },
                 _ => return Err(self.violation("a watched key has no sign", versions)),
             },
-            (ProbeStep::InterfereWithWatch { version, changes_key, .. }, _) => {
-                ProbeStep::Exec { version, key_changed: changes_key }
+            (WriteDuringWatch { watched_key_version, changes_key, .. }, _) => {
+                Exec { watched_key_version, key_changed: changes_key }
             }
-            (ProbeStep::Exec { .. }, reply) => {
+            (Exec { .. }, reply) => {
                 return Err(self.violation("a transaction misjudges its watched key", reply));
             }
-            (ProbeStep::SetExpiringKeys, Some(Reply::Array(_))) => {
+            (SetExpiringKeys, Some(Reply::Array(_))) => {
                 next_at = now + EXPIRY_CLEANUP_TIMEOUT;
-                ProbeStep::CountKeys
+                CountKeys
             }
-            // Schedule no further request: the removal of expired keys is checked only once, before any fault.
-            (ProbeStep::CountKeys, Some(Reply::Integer(0))) => return Ok(()),
-            (ProbeStep::CountKeys, reply) => {
-                return Err(self.violation("expired keys pile up", reply));
-            }
+            // All expired keys are gone, so this probe is done: it runs only once, before any fault is injected.
+            (CountKeys, Some(Reply::Integer(0))) => return Ok(()),
+            (CountKeys, reply) => return Err(self.violation("expired keys pile up", reply)),
             (_, reply) => {
                 return Err(self.violation("a call has a reply that is none to it", reply));
             }
@@ -218,15 +217,15 @@ impl GuaranteeProbe {
             other_key_in_slot(&self.workload_keys[self.random.usize(..self.workload_keys.len())]);
         self.key.extend_from_slice(format!("{:x}.", self.random.u64(..)).as_bytes());
         match self.guarantee {
-            Guarantee::Availability => ProbeStep::Write { required_since: world.now() },
+            Guarantee::Availability => Write { must_be_available_since: world.now() },
             Guarantee::Ttl => {
                 let ttl_max = if self.random.bool() { 1_500 } else { 12_000 };
                 let ttl = Micros::from_millis(self.random.u64(1..ttl_max));
-                ProbeStep::Set { ttl, prior_downtime: self.slot_downtime(world) }
+                SetKeyWithTtl { ttl, slot_downtime_at_start: self.slot_downtime(world) }
             }
-            Guarantee::Watch if self.random.bool() => ProbeStep::CreateKey,
-            Guarantee::Watch => ProbeStep::Watch { exists: false },
-            Guarantee::ExpiryCleanup => ProbeStep::SetExpiringKeys,
+            Guarantee::Watch if self.random.bool() => CreateKey,
+            Guarantee::Watch => Watch { key_exists: false },
+            Guarantee::ExpiryCleanup => SetExpiringKeys,
         }
     }
 

@@ -4,7 +4,7 @@
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{CoreId, Incarnation, Micros, NodeId, Time};
-use sunstar_peering::{Deadlines, Peering, RivalCluster};
+use sunstar_peering::{HandshakeDeadlines, Peering, RivalCluster};
 use sunstar_reactor::{Input, Reactor};
 use sunstar_resp::Transport;
 
@@ -24,7 +24,7 @@ const WAKE_MICROS_MAX: u64 = 20;
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "the conditions are independent")]
-pub(super) struct Process {
+pub(super) struct SimulatedProcess {
     pub(super) node: NodeId,
     pub(super) id: Pid,
     pub(super) incarnation: Incarnation,
@@ -37,14 +37,14 @@ pub(super) struct Process {
     pub(super) crash_countdown: Option<u32>,
     pub(super) is_shutting_down: bool,
     /// Whether the queues between cores are full, so that client commands cannot be forwarded.
-    pub(super) core_queues_full: bool,
+    pub(super) are_core_queues_full: bool,
     pub(super) sent_traffic: SentTraffic,
     /// The free disk space reported to the reactors; see `ClusterSpec::free_disk_bytes`.
     pub(super) free_disk_bytes: u64,
     /// This process has formatted its disk.
     pub(super) has_formatted_disk: bool,
     /// A conflicting cluster that this process has discovered, and that takes precedence over its own cluster.
-    pub(super) conflicting_cluster: Option<RivalCluster>,
+    pub(super) rival_cluster: Option<RivalCluster>,
 }
 
 pub(super) struct Core {
@@ -60,15 +60,15 @@ pub(super) struct Core {
     pub(super) peering: Peering<WireId>,
     /// The core's gateway, in runs with Redis clients.
     pub(super) transport: Option<Transport<WireId>>,
-    pub(super) handshake_deadlines: Deadlines<WireId>,
+    pub(super) handshake_deadlines: HandshakeDeadlines<WireId>,
     /// The core's input counters, in runs with `Hardware` limits.
     pub(super) traffic_meter: Option<TrafficMeter>,
-    /// The number of event-loop turns so far, and its value when the gateway's view of the leaders was last checked.
+    /// The number of event-loop turns so far. The next field is the turn of the last check of the gateway's routing.
     pub(super) turn_count: u64,
-    pub(super) routing_checked_turn: Option<u64>,
+    pub(super) last_routing_check_turn: Option<u64>,
 }
 
-impl Process {
+impl SimulatedProcess {
     /// Creates a process from cores that have recovered their state from disk.
     pub(super) fn new(node: NodeId, incarnation: Incarnation, id: Pid, cores: Vec<Core>) -> Self {
         Self { node, id, incarnation, cores, worked_since_tick: true, ..Self::default() }
@@ -188,10 +188,10 @@ impl Core {
             tick_is_due: false,
             peering,
             transport,
-            handshake_deadlines: Deadlines::default(),
+            handshake_deadlines: HandshakeDeadlines::default(),
             traffic_meter: None,
             turn_count: 0,
-            routing_checked_turn: None,
+            last_routing_check_turn: None,
         }
     }
 

@@ -30,7 +30,7 @@ mod request;
 mod scripts;
 mod sender;
 
-pub(super) use bank::Bank;
+pub(super) use bank::BankWorkload;
 pub(super) use client::RedisClient;
 pub(super) use collections::CollectionClients;
 pub(super) use fuzzers::Fuzzers;

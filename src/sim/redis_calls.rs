@@ -12,6 +12,7 @@ use sunstar_base::call::{arguments_of, call_of};
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Applied, Effect, Outcome, Rejection, Reply};
 use sunstar_history::Operation;
+use sunstar_history::Operation::{Append, Compare, CompareAndSet, Delete, Get, Increment, Put};
 
 /// The purpose of a request that is not recorded in the checked history.
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ pub(super) struct WatchTransaction {
 /// The next request of a compare-and-set, with the key's version and value from the earlier replies.
 #[derive(Clone, Debug)]
 enum WatchStep {
-    ReadVersion,
+    ReadKeyVersion,
     Watch,
     Get(Vec<u8>),
     Exec(Vec<u8>, Option<Vec<u8>>),
@@ -51,27 +52,27 @@ enum WatchStep {
 
 impl WatchTransaction {
     pub(super) const fn new(key: Vec<u8>, value: Vec<u8>, due_at: Time) -> Self {
-        Self { due_at, key, value, step: WatchStep::ReadVersion }
+        Self { due_at, key, value, step: WatchStep::ReadKeyVersion }
     }
 
     /// Returns the next request. The final `EXEC` comes with the operation to record in the history.
     pub(super) fn next_request(&self) -> (Vec<u8>, Option<RedisCall>) {
         let (key, value) = (&self.key[..], self.value.clone());
         match &self.step {
-            WatchStep::ReadVersion => (call_of([b"VERSION", key]), None),
+            WatchStep::ReadKeyVersion => (call_of([b"VERSION", key]), None),
             WatchStep::Watch => (call_of([b"WATCH", key]), None),
             WatchStep::Get(_) => (call_of([b"GET", key]), None),
             WatchStep::Exec(version, held) => {
                 let call =
                     call_of([b"EXEC", &b"1"[..], key, version, &call_of([b"SET", key, &value])]);
-                let operation = Operation::CompareAndSet { expected: held.clone(), value };
+                let operation = CompareAndSet { expected: held.clone(), value };
                 (call, Some(RedisCall { operation, in_transaction: true, once_request: None }))
             }
         }
     }
 
-    /// Advances the `WATCH` transaction to its next request, due at `due_at`. Returns `None` under cluster version 1,
-    /// which has no key versions.
+    /// Handles a reply, and schedules the next request of `WATCH`, `GET` and `EXEC` for `due_at`. Returns `None` under
+    /// cluster version 1, which lacks the key versions that `WATCH` needs.
     pub(super) fn handle_reply(self, reply: Reply, due_at: Time) -> Option<Self> {
         let step = match (self.step, reply) {
             (WatchStep::Get(version), Reply::Bulk(held)) => WatchStep::Exec(version, Some(held)),
@@ -87,7 +88,7 @@ impl WatchTransaction {
     }
 }
 
-/// An operation of the checked history that was sent as a Redis command.
+/// A client operation that is sent as a Redis command, and recorded for the linearizability check.
 #[derive(Clone, Debug)]
 pub(super) struct RedisCall {
     /// The operation to record in the history.
@@ -112,8 +113,8 @@ impl ExactlyOnceRetry {
     /// The longest delay of a retry; long enough for slots to move meanwhile.
     const DELAY_MAX: Micros = Micros::from_secs(8);
 
-    /// The minimum number of later commands for which the server keeps a `ONCE` reply, allowing for commands in flight.
-    const RETAINED_REPLIES: u64 = 64;
+    /// The server keeps an exactly-once (`ONCE`) reply for at least this many later commands, even with more in flight.
+    const REPLY_RETENTION_COMMANDS: u64 = 64;
 
     /// Picks the retry's time: either `now` or after a random delay.
     pub(super) fn random_due_time(now: Time, random: &mut fastrand::Rng) -> Time {
@@ -123,7 +124,7 @@ impl ExactlyOnceRetry {
 
     /// Whether the server must still cache this exactly-once command's reply, given the `next` sequence number.
     pub(super) const fn is_reply_retained(&self, next: u64) -> bool {
-        next <= self.sequence + Self::RETAINED_REPLIES
+        next <= self.sequence + Self::REPLY_RETENTION_COMMANDS
     }
 }
 
@@ -137,19 +138,17 @@ impl RedisCall {
         token: Option<(&[u8], u64)>,
     ) -> Option<(Self, Vec<u8>, bool)> {
         let plain = match operation {
-            Operation::Get => call_of([b"GET", key]),
-            Operation::Put { value } => call_of([b"SET", key, value]),
-            Operation::Append { value } => call_of([b"APPEND", key, value]),
-            Operation::Delete => call_of([b"DEL", key]),
-            Operation::Increment { delta } => {
-                call_of([b"INCRBY", key, delta.to_string().as_bytes()])
-            }
-            Operation::CompareAndSet { .. } | Operation::Compare { .. } => return None,
+            Get => call_of([b"GET", key]),
+            Put { value } => call_of([b"SET", key, value]),
+            Append { value } => call_of([b"APPEND", key, value]),
+            Delete => call_of([b"DEL", key]),
+            Increment { delta } => call_of([b"INCRBY", key, delta.to_string().as_bytes()]),
+            CompareAndSet { .. } | Compare { .. } => return None,
         };
-        // Reads stay outside transactions, which the client treats as writes whose outcome may be unknown.
-        let in_transaction = in_transaction && *operation != Operation::Get;
+        // Never wrap a read in `EXEC`: the client would treat it as a write, whose outcome may be unknown.
+        let in_transaction = in_transaction && *operation != Get;
         let call = if in_transaction { call_of([b"EXEC", &b"0"[..], &plain]) } else { plain };
-        let reads = *operation == Operation::Get;
+        let reads = *operation == Get;
         let token = token.filter(|_| !reads);
         let call = match token {
             Some((token, number)) => {
@@ -180,21 +179,19 @@ impl RedisCall {
             Some(Outcome::Applied(Applied { effect, number, value, place: applied.place }))
         };
         match (&self.operation, reply) {
-            (Operation::Get, Reply::Bulk(value)) => make_outcome(Effect::Done, 0, value),
-            (Operation::CompareAndSet { .. }, Reply::Null) => {
-                Some(Outcome::Rejected(Rejection::Aborted))
-            }
-            (Operation::Put { .. } | Operation::CompareAndSet { .. }, Reply::Simple(_)) => {
+            (Get, Reply::Bulk(value)) => make_outcome(Effect::Done, 0, value),
+            (CompareAndSet { .. }, Reply::Null) => Some(Outcome::Rejected(Rejection::Aborted)),
+            (Put { .. } | CompareAndSet { .. }, Reply::Simple(_)) => {
                 make_outcome(Effect::Done, 0, b"")
             }
-            (Operation::Append { .. } | Operation::Increment { .. }, Reply::Integer(number)) => {
+            (Append { .. } | Increment { .. }, Reply::Integer(number)) => {
                 make_outcome(Effect::Done, *number, b"")
             }
-            (Operation::Get, Reply::Null) | (Operation::Delete, Reply::Integer(0)) => {
+            (Get, Reply::Null) | (Delete, Reply::Integer(0)) => {
                 make_outcome(Effect::NotFound, 0, b"")
             }
-            (Operation::Delete, Reply::Integer(1)) => make_outcome(Effect::Done, 1, b""),
-            (Operation::Increment { .. }, Reply::Error(text)) => {
+            (Delete, Reply::Integer(1)) => make_outcome(Effect::Done, 1, b""),
+            (Increment { .. }, Reply::Error(text)) => {
                 if text.ends_with("would overflow") {
                     return Some(Outcome::Rejected(Rejection::Overflow));
                 }

@@ -15,7 +15,7 @@ use sunstar_reactor::{AdminOutcome, GroupMembers, GroupOperation, Input};
 use super::world::World;
 
 /// The request ID bit that marks admin requests for node replacement.
-const REPLACEMENT_REQUEST_BIT: u64 = 1 << 63;
+const REPLACE_NODE_REQUEST_ID_BIT: u64 = 1 << 63;
 
 /// The group memberships reported to the simulated operator who replaces nodes.
 #[derive(Debug, Default)]
@@ -69,9 +69,10 @@ impl World {
         if !self.readmit_at_any_node(node, incarnation) {
             return false;
         }
-        // Wait until all nodes accept the new disk. If only one did and was then lost, the others would reject a voter.
+        // Wait until every node accepts the replaced disk. If only one node did and then failed, the rest would refuse
+        // to connect to a node that is already a voter.
         let mut others = self.nodes.values().filter(|other| other.id != node);
-        others.all(|other| other.has_readmitted(node, incarnation))
+        others.all(|other| other.has_readmitted_peer(node, incarnation))
             && groups.iter().all(|&group| self.disk_repairs.reported_members.is_voter(group, node))
     }
 
@@ -86,7 +87,8 @@ impl World {
     /// Records the groups' responses to replacement requests.
     pub(super) fn collect_memberships(&mut self) {
         for node in self.nodes.values_mut() {
-            for answer in node.replies.extract_if(.., |it| it.ticket & REPLACEMENT_REQUEST_BIT != 0)
+            for answer in
+                node.replies.extract_if(.., |it| it.ticket & REPLACE_NODE_REQUEST_ID_BIT != 0)
             {
                 if let AdminOutcome::Group(Ok(members)) = answer.answer {
                     self.disk_repairs.reported_members.record_members(members);
@@ -99,8 +101,8 @@ impl World {
         let running: Vec<NodeId> =
             self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect();
         let Some(recipient) = self.disk_repairs.random.choice(running) else { return };
-        let core = ShardMap::home_core(group, self.nodes[&recipient].core_count());
-        let ticket = REPLACEMENT_REQUEST_BIT | u64::from(group.0);
+        let core = ShardMap::core_of_group(group, self.nodes[&recipient].core_count());
+        let ticket = REPLACE_NODE_REQUEST_ID_BIT | u64::from(group.0);
         self.send_input(recipient, core, Input::AdminGroup { ticket, group, operation });
     }
 }

@@ -31,13 +31,13 @@ use sunstar_client::Options;
 use sunstar_history::Outcome;
 
 use self::limit_tester::{HASH_TAGS, LimitTester};
-use super::client::{Client, Records};
+use super::client::{Client, CommandHistory};
 use super::faults::{Fault, FaultCounts};
-use super::lasting_fault::{LastingFault, LastingFaultInjector};
+use super::lasting_fault::{LastingFaultInjector, LastingFaultKind};
 use super::plan::RunPlan;
 use super::redis::{
-    Bank, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker, RedisClient,
-    ScriptClient,
+    BankWorkload, CollectionClients, Fuzzers, HalfCloseClients, Observations, PipelineChecker,
+    RedisClient, ScriptClient,
 };
 use super::run_report::{CommandCounts, Failure, Report, RunOptions};
 use super::workload::UNKNOWN_WRITES_MAX;
@@ -45,7 +45,7 @@ use super::world::{ClientEvent, World};
 
 /// A progress update from a running simulation.
 #[derive(Debug)]
-pub enum RunUpdate {
+pub enum RunProgressUpdate {
     /// The simulated time that the run has reached.
     Elapsed(Micros),
     /// A line of the trace.
@@ -57,7 +57,7 @@ pub struct RunMonitor<'a> {
     /// Whether to generate trace lines, which slows the run down.
     pub trace: bool,
     /// The callback for every update.
-    pub on_update: &'a mut dyn FnMut(RunUpdate),
+    pub on_update: &'a mut dyn FnMut(RunProgressUpdate),
 }
 
 /// Runs the simulation of `seed` within `limits`.
@@ -75,13 +75,13 @@ pub fn run(seed: u64, limits: &RunOptions, watch: &mut RunMonitor<'_>) -> Report
         .siege
         .map_or_else(|| RunPlan::from_seed(seed), |kind| RunPlan::for_lasting_fault(seed, kind));
     if let Some(changes) = limits.map_changes {
-        plan.extend_for_map_changes(changes);
+        plan.make_room_for_map_changes(changes);
     }
     if limits.spreading {
-        plan.enable_spreading();
+        plan.enable_slot_spreading();
     }
     if limits.supervised {
-        plan.make_supervised();
+        plan.enable_supervision();
     }
     if let Some(groups) = limits.groups {
         plan.spread_over_groups(groups);
@@ -104,33 +104,33 @@ struct Run<'a, 'b> {
     collection_clients: CollectionClients,
     half_close_clients: HalfCloseClients,
     script_client: Option<ScriptClient>,
-    bank_workload: Bank,
+    bank_workload: BankWorkload,
     pipeline_checker: PipelineChecker,
     fuzzers: Fuzzers,
     next_load_report_at: Time,
     next_state_report_at: Time,
-    /// The mean pause in µs that paces the bank-transfer and pipeline clients; set only in the commit delay phase.
-    bank_pause_us: Option<u64>,
-    tester: LimitTester,
+    /// The mean pause of the bank and pipeline clients, in µs. Set only while the simulation delays commits on purpose.
+    bank_client_pause_us: Option<u64>,
+    limit_tester: LimitTester,
     observations: Observations,
     /// The ID for the next simulated client. Zero is reserved for the simulation driver.
     next_client: u64,
     /// Whether clients generate commands, and ended clients are replaced.
     is_load_on: bool,
-    records: Records,
-    /// The number of `records` already counted in `unknown_writes`.
-    records_counted: usize,
+    records: CommandHistory,
+    /// The number of records in `records` already counted in `unknown_write_counts`.
+    processed_record_count: usize,
     /// The number of writes of unknown outcome, by key.
-    unknown_writes: BTreeMap<Vec<u8>, usize>,
+    unknown_write_counts: BTreeMap<Vec<u8>, usize>,
     /// The RNG that picks the simulated clients' lifetimes and seeds.
     random: fastrand::Rng,
     faults_stopped_at: Time,
-    /// The injector of the lasting fault, while that fault is active.
+    /// Injects the one fault that persists while the cluster must keep serving; `None` while there is no such fault.
     lasting_fault: Option<LastingFaultInjector>,
 }
 
 /// The ID of the run's own timer. Clients use the other IDs.
-const RUN_TIMER: u64 = 0;
+const MAIN_LOOP_TIMER_ID: u64 = 0;
 
 const LIMIT_TEST_CLIENT: u64 = 1;
 
@@ -141,7 +141,7 @@ const NEVER: Time = Time(u64::MAX / 2);
 const ROUND_INTERVAL: Micros = Micros::from_millis(200);
 
 /// A group with a healthy majority must accept a write within this many election timeouts of the last fault.
-const ELECTION_TIMEOUTS_MAX: u64 = 10;
+const RECOVERY_IN_TIMEOUTS_MAX: u64 = 10;
 
 impl<'a, 'b> Run<'a, 'b> {
     fn new(
@@ -152,12 +152,12 @@ impl<'a, 'b> Run<'a, 'b> {
     ) -> Self {
         let mut world = World::new(seed, plan.spec.clone());
         world.env.gateway_config = plan.gateway_config;
-        world.env.commit_delays.ends_at = commit_delays_end(&plan, limits);
+        world.env.commit_delays.ends_at = stop_delaying_commits_at(&plan, limits);
         let keys = plan.workload.keys().chain(plan.redis_workload.keys());
-        world.register_used_slots(keys.map(Slot::of_key));
-        world.register_used_slots(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
-        if let Some(after) = plan.upgrade_after {
-            world.upgrade_in(after);
+        world.register_slots_with_keys(keys.map(Slot::of_key));
+        world.register_slots_with_keys(HASH_TAGS.map(|tag| Slot::of_key(tag.as_bytes())));
+        if let Some(after) = plan.version_upgrade_delay {
+            world.schedule_cluster_upgrade(after);
         }
         if limits.supervised {
             world.enable_unattended_disk_loss(&limits.without);
@@ -176,19 +176,19 @@ impl<'a, 'b> Run<'a, 'b> {
             collection_clients: CollectionClients::default(),
             half_close_clients: HalfCloseClients::default(),
             script_client: None,
-            bank_workload: Bank::default(),
+            bank_workload: BankWorkload::default(),
             pipeline_checker: PipelineChecker::default(),
             fuzzers: Fuzzers::default(),
             next_load_report_at: Time(0),
             next_state_report_at: Time(0),
-            bank_pause_us: None,
-            tester: LimitTester::new(LIMIT_TEST_CLIENT, tester_random),
+            bank_client_pause_us: None,
+            limit_tester: LimitTester::new(LIMIT_TEST_CLIENT, tester_random),
             observations: Observations::default(),
             next_client: LIMIT_TEST_CLIENT + 1,
             is_load_on: false,
-            records: Records::new(),
-            records_counted: 0,
-            unknown_writes: BTreeMap::new(),
+            records: CommandHistory::new(),
+            processed_record_count: 0,
+            unknown_write_counts: BTreeMap::new(),
             random: fastrand::Rng::with_seed(seed ^ 0x006c_6976_6573),
             faults_stopped_at: Time(0),
             lasting_fault: None,
@@ -201,21 +201,21 @@ impl<'a, 'b> Run<'a, 'b> {
             Some(kind) => self.run_lasting_fault(kind)?,
             None => self.run_fault_phase()?,
         }
-        if self.limits.siege == Some(LastingFault::Loss) {
-            self.drain_clients()?;
+        if self.limits.siege == Some(LastingFaultKind::Loss) {
+            self.await_pending_commands()?;
             return self.check_history();
         }
         self.check_hashes()?;
-        self.free_filled_memory()?;
-        self.check_liveness()?;
-        self.drain_clients()?;
+        self.delete_memory_filler_values()?;
+        self.check_groups_accept_writes()?;
+        self.await_pending_commands()?;
         self.await_convergence()?;
         self.await_expected_voters()?;
         self.check_redis_liveness()?;
-        self.run_commit_delay_phase()?;
+        self.run_with_delayed_commits()?;
         self.audit_retrying_clients()?;
         self.check_half_close()?;
-        self.audit_trials()?;
+        self.verify_limit_test_keys()?;
         self.fill_memory()?;
         self.check_hashes()?;
         self.check_history()
@@ -247,10 +247,10 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Advances the simulation while `more` holds, but not beyond `until`.
     fn run_while(&mut self, until: Time, more: impl Fn(&Self) -> bool) -> Result<(), Failure> {
-        self.maintain_clients()?;
+        self.replace_expired_clients()?;
         while self.world.now() < until && more(self) {
             let round = (self.world.now() + ROUND_INTERVAL).min(until);
-            self.world.set_timer(RUN_TIMER, round);
+            self.world.set_timer(MAIN_LOOP_TIMER_ID, round);
             while self.world.now() < round {
                 let event = self.world.step();
                 if self.monitor.trace {
@@ -266,7 +266,7 @@ impl<'a, 'b> Run<'a, 'b> {
             if self.lasting_fault.is_some() {
                 self.check_availability()?;
             }
-            self.maintain_clients()?;
+            self.replace_expired_clients()?;
             self.drive_limit_tests()?;
             self.check_memory_bound()?;
             self.notify_monitor();
@@ -280,7 +280,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let Some(client) = self.clients.get_mut(&number) else {
             return self.handle_redis(number, event);
         };
-        client.handle(event, now);
+        client.handle_client_event(event, now);
         if client.has_ended(now) {
             self.end_client(number);
             return Ok(());
@@ -292,13 +292,13 @@ impl<'a, 'b> Run<'a, 'b> {
         let Some(client) = self.clients.get_mut(&number) else { return Ok(()) };
         let workload = self.is_load_on.then_some(&self.plan.workload);
         client.run_due_work(workload, &mut self.world, &mut self.records)?;
-        self.collect_native_trials(number)
+        self.check_native_limit_tests(number)
     }
 
     /// Terminates clients whose lifetime is over, and starts replacements.
-    fn maintain_clients(&mut self) -> Result<(), Failure> {
+    fn replace_expired_clients(&mut self) -> Result<(), Failure> {
         let now = self.world.now();
-        self.check_overdue(now)?;
+        self.check_no_command_overdue(now)?;
         self.rotate_keys();
         let ended = |(&number, client): (&u64, &Client)| client.has_ended(now).then_some(number);
         let ended: Vec<u64> = self.clients.iter().filter_map(ended).collect();
@@ -308,8 +308,8 @@ impl<'a, 'b> Run<'a, 'b> {
         let until = self.limits.commands_until.map_or(NEVER, |until| Time(until.0));
         self.is_load_on &= now < until;
         self.report_fake_load();
-        self.drive_supervision();
-        self.maintain_redis_clients();
+        self.send_due_node_reports();
+        self.spawn_and_poll_redis_clients();
         while self.is_load_on && self.clients.len() < self.plan.workload.clients {
             let lifetime = self.random.u64(0..=2 * self.plan.client_lifetime.0);
             let number = self.add_client(self.plan.client_options, now + Micros(lifetime));
@@ -323,18 +323,18 @@ impl<'a, 'b> Run<'a, 'b> {
         Ok(())
     }
 
-    /// Replaces keys that have too many writes of unknown outcome.
+    /// Switches the workload to a fresh key wherever a key has had too many writes of unknown outcome.
     fn rotate_keys(&mut self) {
-        let new = &self.records[self.records_counted..];
+        let new = &self.records[self.processed_record_count..];
         for record in new.iter().filter(|record| record.is_open()) {
-            let count = self.unknown_writes.entry(record.key.clone()).or_default();
+            let count = self.unknown_write_counts.entry(record.key.clone()).or_default();
             *count += 1;
             if *count == UNKNOWN_WRITES_MAX {
                 self.plan.workload.rotate_key(&record.key);
                 self.plan.redis_workload.rotate_key(&record.key);
             }
         }
-        self.records_counted = self.records.len();
+        self.processed_record_count = self.records.len();
     }
 
     fn stop_random_client(&mut self, now: Time) -> Result<(), Failure> {
@@ -346,7 +346,7 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     /// Fails if a command has no outcome long after its deadline, which no server fault excuses.
-    fn check_overdue(&self, now: Time) -> Result<(), Failure> {
+    fn check_no_command_overdue(&self, now: Time) -> Result<(), Failure> {
         let timeout = self.command_time_max();
         let mut oldest =
             self.clients.values().filter_map(|client| client.pending_commands().next());
@@ -357,7 +357,7 @@ impl<'a, 'b> Run<'a, 'b> {
     /// Returns the time within which every command must have an outcome. It exceeds the client's timeout, because a
     /// command resent to another group or in another session may wait along with later commands.
     fn command_time_max(&self) -> Micros {
-        let bound = self.n_election_timeouts(ELECTION_TIMEOUTS_MAX);
+        let bound = self.n_election_timeouts(RECOVERY_IN_TIMEOUTS_MAX);
         Micros(2 * self.plan.client_options.operation_timeout.0.max(2 * bound.0) + 1_000_000)
     }
 
@@ -369,7 +369,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let mut client = Client::new(number, &addresses, options, random, ends_at);
         if self.plan.spec.limits.inline_reply_bytes_max < self.plan.spec.limits.reply_max
             && number.is_multiple_of(2)
-            && self.all_groups_roll_back()
+            && self.all_groups_support_rollback()
         {
             client.use_small_chunks();
             self.world.env.uses_small_chunks = true;
@@ -394,9 +394,9 @@ impl<'a, 'b> Run<'a, 'b> {
 
     /// Sends the current time and the new trace lines to the run's monitor.
     fn notify_monitor(&mut self) {
-        (self.monitor.on_update)(RunUpdate::Elapsed(Micros(self.world.now().0)));
+        (self.monitor.on_update)(RunProgressUpdate::Elapsed(Micros(self.world.now().0)));
         for line in self.world.take_trace() {
-            (self.monitor.on_update)(RunUpdate::TraceLine(line));
+            (self.monitor.on_update)(RunProgressUpdate::TraceLine(line));
         }
     }
 
@@ -423,7 +423,7 @@ impl<'a, 'b> Run<'a, 'b> {
             stormy: Micros(self.faults_stopped_at.0),
             faults: counts_by_name(&self.world.fault_totals()),
             map_changes: self.world.map_change_count(),
-            slots_moved: self.world.slots_moved(),
+            slots_moved: self.world.slot_move_count(),
             commands,
             redis: events.map(|(&kind, &count)| (kind.to_owned(), count)).collect(),
             trace_hash: self.world.trace_hash(),
@@ -440,7 +440,7 @@ fn counts_by_name(counts: &FaultCounts) -> BTreeMap<String, u64> {
 
 /// Returns when the simulation stops delaying transaction commits. Returns 0 (no delays) in runs with a lasting fault,
 /// with constant shard map changes, or without one-way partitions.
-fn commit_delays_end(plan: &RunPlan, limits: &RunOptions) -> Time {
+fn stop_delaying_commits_at(plan: &RunPlan, limits: &RunOptions) -> Time {
     let has_random_faults = limits.siege.is_none() && limits.map_changes.is_none();
     if !has_random_faults || limits.without.contains(Fault::OneWayCut.name()) {
         return Time(0);
@@ -450,11 +450,11 @@ fn commit_delays_end(plan: &RunPlan, limits: &RunOptions) -> Time {
 
 /// Whether the run of `seed` has cross-group transactions from its start, as about one in seven does.
 pub fn has_cross_group_txns(seed: u64) -> bool {
-    let RunPlan { gateway_config, spec, upgrade_after, .. } = RunPlan::from_seed(seed);
+    let RunPlan { gateway_config, spec, version_upgrade_delay, .. } = RunPlan::from_seed(seed);
     gateway_config.is_some_and(|it| it.forwards_commands)
         && spec.groups > 1
         && !spec.concentrates_slots
-        && upgrade_after.is_none()
+        && version_upgrade_delay.is_none()
 }
 
 /// Whether the run of `seed` has Redis clients.

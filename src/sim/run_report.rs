@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use sunstar_base::Micros;
 
-use super::lasting_fault::LastingFault;
+use super::lasting_fault::LastingFaultKind;
 
 /// Options that select the kind of run or restrict it, for example to minimize a failure.
 ///
@@ -23,7 +23,7 @@ pub struct RunOptions {
     /// The time after which clients start no more commands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commands_until: Option<Micros>,
-    /// Uses at least seven nodes, of which those that share no group do not monitor each other.
+    /// Simulates at least seven nodes, where two nodes monitor each other only if they share a Raft group.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sparse: bool,
     /// Starts with the slots in one group and spreads them under load, while Redis clients pipeline continuously.
@@ -38,12 +38,12 @@ pub struct RunOptions {
     /// Simulates years of operator actions on two clusters, instead of random faults.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lives: bool,
-    /// Runs until this many shard map changes are done, with the faults that disrupt them.
+    /// If set, the run lasts until this many shard map changes are done, and injects faults that disrupt such changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map_changes: Option<u64>,
     /// Injects one lasting fault instead of random faults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub siege: Option<LastingFault>,
+    pub siege: Option<LastingFaultKind>,
 }
 
 /// The results of one run.

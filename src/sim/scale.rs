@@ -29,7 +29,7 @@ const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 const PHASE_TIMEOUT: Micros = Micros::from_secs(60);
 
 /// The ID of the timer that wakes the simulation's main loop. Clients use the other IDs.
-const ROUND_TIMER: u64 = 0;
+const MAIN_LOOP_TIMER_ID: u64 = 0;
 
 /// The measured costs of one phase of a run.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,7 +70,7 @@ impl ClusterSpec {
             has_auto_repair: true,
             segment_bytes: 4 << 20,
             live_segments_max: 4,
-            entries_memory_max: 1 << 20,
+            entry_cache_bytes_max: 1 << 20,
             memory_max: 200 << 30,
             migration_chunk_bytes: 64 << 10,
             free_disk_bytes: 1 << 40,
@@ -85,11 +85,11 @@ impl ScaleRun {
     pub fn new(seed: u64, spec: ClusterSpec, keys: u64, value_bytes: usize) -> Self {
         let mut world = World::new(seed, spec);
         world.env.gateway_config =
-            Some(GatewayConfig { forwards_commands: true, timeout: Micros::from_secs(4) });
+            Some(GatewayConfig { forwards_commands: true, command_timeout: Micros::from_secs(4) });
         let load_generator = LoadGenerator::new(&world, seed, keys, value_bytes);
         let mut scale = Self { world, load_generator, next_report_at: Time(0) };
         scale.run_phase("the first start", |it| {
-            it.world.is_caught_up() && it.world.map().owning_groups().len() == 1
+            it.world.is_caught_up() && it.world.shard_map().owning_groups().len() == 1
         });
         scale.load_generator.start_writing_all_keys();
         scale.run_phase("filling", |it| it.load_generator.has_sent_all_keys());
@@ -117,7 +117,7 @@ impl ScaleRun {
 
     /// Adds a node, and runs until it has its share of the replicas.
     pub fn add_node(&mut self) -> PhaseCosts {
-        let operation = self.world.add_machine(self.world.spec.cores[0]);
+        let operation = self.world.add_joining_node(self.world.spec.cores[0]);
         self.world.edit_map(Fault::AddNode, operation);
         self.run_phase("a join", |it| it.world.admin_tasks_done() && it.world.is_caught_up())
     }
@@ -173,10 +173,10 @@ impl ScaleRun {
     fn run_round(&mut self) {
         let end = self.world.now() + ROUND_INTERVAL;
         self.load_generator.begin_round(&mut self.world);
-        self.world.set_timer(ROUND_TIMER, end);
+        self.world.set_timer(MAIN_LOOP_TIMER_ID, end);
         while self.world.now() < end {
             if let Some(event) = self.world.step() {
-                self.load_generator.handle(event, &mut self.world);
+                self.load_generator.handle_client_event(event, &mut self.world);
             }
         }
         if self.next_report_at <= end {

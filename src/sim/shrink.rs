@@ -22,9 +22,9 @@ pub struct MinimizedRun {
     pub attempts: u32,
 }
 
-/// Looks for a smaller run that fails like `failed` or in any other way, in `attempts_max` runs at most.
+/// Reruns the seed of `failed` with fewer faults, up to `attempts_max` times. Any failure counts as reproducing it.
 ///
-/// `run_simulation` performs the seed's run within limits, or returns `None` if time is up.
+/// `run_simulation` runs the seed with the given options, or returns `None` if time is up.
 ///
 /// # Panics
 /// If `failed` did not fail.

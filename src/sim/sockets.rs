@@ -4,7 +4,7 @@
 
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId, PeerCore};
-use sunstar_peering::{Ending, InboundLink, check_batch, check_request};
+use sunstar_peering::{InboundLink, PeerCloseReason, check_is_peer_batch_frame, check_request};
 use sunstar_reactor::Input;
 use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
 
@@ -14,7 +14,7 @@ use super::gateway::PLACEHOLDER_ADDRESS;
 use super::inbox::InboxItem;
 use super::network::{Side, WireId};
 use super::packet::{Packet, Port};
-use super::process::Process;
+use super::process::SimulatedProcess;
 
 /// One end of a connection.
 #[derive(Debug)]
@@ -36,10 +36,10 @@ pub(super) enum SocketRole {
     Client,
     /// A connection to or from a peer node, other than an accepted inbound replication link.
     Peering,
-    LinkIn(PeerCore),
+    PeerInbound(PeerCore),
     Redis,
     /// The gateway's connection to another node.
-    Forward(ConnectionId),
+    GatewayToNode(ConnectionId),
 }
 
 impl Socket {
@@ -48,7 +48,7 @@ impl Socket {
     }
 }
 
-impl Process {
+impl SimulatedProcess {
     /// The kernel accepts a connection, even while the process is paused.
     pub(super) fn accept(&mut self, env: &mut Environment, wire: WireId, port: Port) {
         let any = CoreId(env.random.u16(0..self.core_count()));
@@ -58,8 +58,8 @@ impl Process {
             Port::Peer => (CoreId(0), SocketRole::Peering),
         };
         self.sockets.insert(wire, Socket::new(Side::Callee, role, None));
-        self.send(env, wire, Packet::Accepted);
-        self.push_input(env, core, InboxItem::Socket(wire));
+        self.send(env, wire, Packet::ConnectionAccepted);
+        self.push_input(env, core, InboxItem::HandedOverSocket(wire));
     }
 
     pub(super) fn dial(
@@ -78,7 +78,7 @@ impl Process {
     pub(super) fn receive(&mut self, env: &mut Environment, wire: WireId, packet: &Packet) -> bool {
         let Some(socket) = self.sockets.get_mut(&wire) else { return false };
         match packet {
-            Packet::Connect(_) | Packet::Accepted => return true,
+            Packet::Connect(_) | Packet::ConnectionAccepted => return true,
             _ if socket.has_ended => return true,
             Packet::Closed => socket.has_ended = true,
             Packet::Bytes(bytes) | Packet::Batch(bytes) => socket.input.extend_from_slice(bytes),
@@ -98,16 +98,16 @@ impl Process {
         match role {
             SocketRole::Greeting => own.handshake_deadlines.start_handshake(io.now, wire),
             SocketRole::Client => {
-                let reply = own.peering.client_reply(core, None);
+                let reply = own.peering.client_hello_reply(core, None);
                 self.send_bytes(io.env, wire, &reply);
             }
             SocketRole::Redis => {
                 let addresses = (PLACEHOLDER_ADDRESS, PLACEHOLDER_ADDRESS);
                 own.transport().gateway.on_connect(socket_id(wire), addresses, 0, io.now);
             }
-            SocketRole::Forward(_) => unreachable!("it stays on the core that dialled"),
+            SocketRole::GatewayToNode(_) => unreachable!("it stays on the core that dialled"),
             SocketRole::Peering => own.peering.handle_accept(io.now, wire),
-            SocketRole::LinkIn(from) => own.peering.add_inbound_link(io.now, wire, from),
+            SocketRole::PeerInbound(from) => own.peering.add_inbound_link(io.now, wire, from),
         }
         self.pump_peering(core, io);
         self.read(core, io, wire);
@@ -127,7 +127,7 @@ impl Process {
                 Err(ending) => {
                     let is_client = matches!(role, SocketRole::Greeting | SocketRole::Client);
                     assert!(is_client, "{} cannot read another node: {ending}", self.node);
-                    return self.close(core, io, wire);
+                    return self.close_socket(core, io, wire);
                 }
             }
         }
@@ -140,7 +140,7 @@ impl Process {
         if socket.role == SocketRole::Redis {
             self.core(core).transport().gateway.input_ended(socket_id(wire), io.now);
         } else {
-            self.close(core, io, wire);
+            self.close_socket(core, io, wire);
         }
     }
 
@@ -152,41 +152,42 @@ impl Process {
         wire: WireId,
         role: SocketRole,
         bytes: &[u8],
-    ) -> Result<usize, Ending> {
+    ) -> Result<usize, PeerCloseReason> {
         let own = self.core(core);
         let body_max = match role {
             SocketRole::Redis => {
                 own.transport().gateway.on_input(socket_id(wire), bytes, io.now);
                 return Ok(bytes.len());
             }
-            SocketRole::Forward(connection) => {
+            SocketRole::GatewayToNode(connection) => {
                 own.transport().on_remote_bytes(connection, bytes, io.now);
                 return Ok(bytes.len());
             }
             SocketRole::Greeting => HANDSHAKE_BODY_MAX,
             SocketRole::Client => CLIENT_FRAME_BODY_MAX,
-            SocketRole::Peering => own.peering.body_max(wire),
-            SocketRole::LinkIn(_) => PEER_FRAME_BODY_MAX,
+            SocketRole::Peering => own.peering.frame_body_bytes_max(wire),
+            SocketRole::PeerInbound(_) => PEER_FRAME_BODY_MAX,
         };
-        let scanned = scan_frame(bytes, body_max).map_err(|_| Ending::UnexpectedFrame)?;
+        let scanned = scan_frame(bytes, body_max).map_err(|_| PeerCloseReason::UnexpectedFrame)?;
         let FrameScan::Frame(frame) = scanned else { return Ok(0) };
         match role {
-            SocketRole::Redis | SocketRole::Forward(_) => unreachable!("handled above"),
+            SocketRole::Redis | SocketRole::GatewayToNode(_) => unreachable!("handled above"),
             SocketRole::Greeting => self.handle_handshake(core, io, wire, &frame)?,
             SocketRole::Client => {
                 check_request(&frame)?;
                 let connection = socket_id(wire);
                 own.step(io.now, Input::ClientFrame { connection, frame: frame.bytes });
             }
-            SocketRole::LinkIn(from) => {
-                check_batch(&frame)?;
+            SocketRole::PeerInbound(from) => {
+                check_is_peer_batch_frame(&frame)?;
                 own.step(io.now, Input::PeerFrame { from, frame: frame.bytes });
             }
             SocketRole::Peering => {
-                let inbound = own.peering.on_frame(io.clocks(), wire, &frame, io.disk);
+                let inbound =
+                    own.peering.handle_frame(io.monotonic_and_wall_time(), wire, &frame, io.disk);
                 self.pump_peering(core, io);
                 if let Some(InboundLink { from, core }) = inbound {
-                    self.hand_over_socket(io.env, wire, core, SocketRole::LinkIn(from));
+                    self.hand_over_socket(io.env, wire, core, SocketRole::PeerInbound(from));
                 }
             }
         }
@@ -199,11 +200,11 @@ impl Process {
         io: &mut IoContext<'_>,
         wire: WireId,
         frame: &Frame<'_>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), PeerCloseReason> {
         let peering = &self.core(core).peering;
         let home = peering.handle_client_hello(frame);
-        if let Err(Ending::Refused(refusal)) = &home {
-            let reply = peering.client_reply(core, Some(refusal.clone()));
+        if let Err(PeerCloseReason::Refused(refusal)) = &home {
+            let reply = peering.client_hello_reply(core, Some(refusal.clone()));
             self.send_bytes(io.env, wire, &reply);
         }
         self.hand_over_socket(io.env, wire, home?, SocketRole::Client);
@@ -219,31 +220,29 @@ impl Process {
     ) {
         let socket = self.sockets.get_mut(&wire).expect("it was just admitted");
         (socket.core, socket.role) = (None, role);
-        env.send_to_core(self.address(to), InboxItem::Socket(wire));
+        env.send_to_core(self.address(to), InboxItem::HandedOverSocket(wire));
     }
 
     /// Closes the clients that did not finish their handshake in time.
     pub(super) fn expire_handshakes(&mut self, core: CoreId, io: &mut IoContext<'_>) {
         while let Some(wire) = self.core(core).handshake_deadlines.pop_due(io.now) {
-            if self.socket_of(core, wire).is_some_and(|socket| socket.role == SocketRole::Greeting)
-            {
-                self.close(core, io, wire);
+            if self.socket_of(core, wire).is_some_and(|it| it.role == SocketRole::Greeting) {
+                self.close_socket(core, io, wire);
             }
         }
     }
 
     /// Closes a socket, and notifies the component that uses it.
-    pub(super) fn close(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
+    pub(super) fn close_socket(&mut self, core: CoreId, io: &mut IoContext<'_>, wire: WireId) {
         let Some(role) = self.drop_socket(io.env, wire) else { return };
         let own = self.core(core);
+        let connection = socket_id(wire);
         match role {
             SocketRole::Greeting => {}
-            SocketRole::Redis => own.transport().gateway.on_close(socket_id(wire)),
-            SocketRole::Forward(connection) => own.transport().link_closed(connection, io.now),
-            SocketRole::Client => {
-                own.step(io.now, Input::ClientClosed { connection: socket_id(wire) });
-            }
-            SocketRole::Peering | SocketRole::LinkIn(_) => {
+            SocketRole::Redis => own.transport().gateway.on_close(connection),
+            SocketRole::GatewayToNode(link) => own.transport().link_closed(link, io.now),
+            SocketRole::Client => own.step(io.now, Input::ClientClosed { connection }),
+            SocketRole::Peering | SocketRole::PeerInbound(_) => {
                 own.peering.handle_close(io.now, wire);
                 self.pump_peering(core, io);
             }

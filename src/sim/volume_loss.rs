@@ -19,39 +19,39 @@ use super::fault_mix::DATA_LOSS_FAULTS;
 use super::faults::Fault;
 use super::node::UnmountedDisk;
 use super::peers::stored_incarnations;
-use super::process::Process;
+use super::process::SimulatedProcess;
 use super::world::World;
 
 /// The mean interval between attempts to lose a disk. Most attempts are skipped as unsafe.
 const DISK_LOSS_INTERVAL: Micros = Micros::from_millis(700);
 
 /// The odds that a node under repair also loses its replacement disk.
-const SECOND_LOSS_ONE_IN: u32 = 4;
+const SECOND_DISK_LOSS_ONE_IN: u32 = 4;
 
-/// The odds per second (one in N) that a lost volume is remounted. The first value applies while a group has dropped
-/// the volume but peers still accept it, and the second otherwise.
+/// Each second, a lost volume is remounted with a chance of one in N. The first N applies while a group has removed the
+/// volume's replica but peers still accept its data directory; the second at all other times.
 const REMOUNT_ONE_IN: (u32, u32) = (2, 8);
 
 /// Operators' membership changes, which may leave a group with too few voters to survive a disk loss.
-const MANUAL_MEMBER_CHANGES: [Fault; 4] =
+const MEMBERSHIP_CHANGE_FAULTS: [Fault; 4] =
     [Fault::Reconfigure, Fault::Join, Fault::AddNode, Fault::Drain];
 
 /// The state of the lost-volume fault: the node's disk that is currently unmounted, if any.
 #[derive(Debug, Default)]
 pub(super) struct VolumeLoss {
-    unmounted: Option<(NodeId, Incarnation, UnmountedDisk)>,
+    unmounted_disk: Option<(NodeId, Incarnation, UnmountedDisk)>,
 }
 
 impl World {
-    /// Enables disk losses that the cluster must repair without an operator, unless the simulation also changes group
-    /// members manually. Call before fault injection starts.
+    /// Enables the fault of losing a disk, which the cluster must then repair by itself. The fault stays off in runs
+    /// where an operator also changes group members. Call this before fault injection starts.
     pub(super) fn enable_unattended_disk_loss(&mut self, without: &BTreeSet<String>) {
         self.disk_repairs.volume_loss = Some(VolumeLoss::default());
         for &fault in DATA_LOSS_FAULTS {
             self.fault_mix.disable(fault);
         }
         let is_off = |it: Fault| !self.fault_mix.is_enabled(it) || without.contains(it.name());
-        if MANUAL_MEMBER_CHANGES.into_iter().all(is_off) {
+        if MEMBERSHIP_CHANGE_FAULTS.into_iter().all(is_off) {
             self.fault_mix.enable(Fault::DiskLost, DISK_LOSS_INTERVAL);
         }
     }
@@ -60,7 +60,7 @@ impl World {
     pub(super) fn detach_volume(&mut self, id: NodeId) {
         let is_damaged = self.disk_repairs.tracker.damage_of(id).is_some();
         let is_allowed = if is_damaged {
-            self.disk_repairs.random.u32(..SECOND_LOSS_ONE_IN) == 0
+            self.disk_repairs.random.u32(..SECOND_DISK_LOSS_ONE_IN) == 0
         } else {
             self.survives_disk_loss()
         };
@@ -69,26 +69,27 @@ impl World {
         self.fault_counts.increment(Fault::DiskLost);
         self.env.trace.log(self.env.now, || format!("{id} loses its disk {incarnation}"));
         if !is_damaged && self.disk_repairs.random.u32(..4) > 0 {
-            let unmounted = Some((id, incarnation, self.node_mut(id).unmount()));
-            self.disk_repairs.volume_loss = Some(VolumeLoss { unmounted });
+            let unmounted_disk = Some((id, incarnation, self.node_mut(id).unmount()));
+            self.disk_repairs.volume_loss = Some(VolumeLoss { unmounted_disk });
         }
         self.lose_disk(id);
     }
 
-    /// Randomly remounts a node's lost volume, and returns how far its replacement had got. Called once per second.
+    /// Called every second. May remount a node's lost volume, and then returns how far replacing it had progressed.
     pub(super) fn maybe_remount(&mut self) -> Option<&'static str> {
-        let (id, incarnation, volume) = self.disk_repairs.volume_loss.as_mut()?.unmounted.take()?;
+        let (id, incarnation, volume) =
+            self.disk_repairs.volume_loss.as_mut()?.unmounted_disk.take()?;
         if !self.fault_mix.is_active {
             return None;
         }
         let names_another =
             |it: &GroupMembers| it.incarnations.get(&id).is_some_and(|&it| it != incarnation);
-        let is_out = self.leader_memberships().values().any(names_another);
-        let is_accepted = self.is_disk_accepted(id, incarnation);
+        let is_out = self.members_seen_by_leaders().values().any(names_another);
+        let is_accepted = self.do_peers_accept_disk(id, incarnation);
         let odds = if is_out && is_accepted { REMOUNT_ONE_IN.0 } else { REMOUNT_ONE_IN.1 };
         if self.disk_repairs.random.u32(..odds) > 0 {
             self.disk_repairs.volume_loss =
-                Some(VolumeLoss { unmounted: Some((id, incarnation, volume)) });
+                Some(VolumeLoss { unmounted_disk: Some((id, incarnation, volume)) });
             return None;
         }
         self.lose_power(id);
@@ -102,12 +103,12 @@ impl World {
         })
     }
 
-    /// Has node `by` try once to readmit `node` with its new disk, as in `io::admin::replacement`. The groups'
-    /// responses are used in the next attempt, so they may be stale. Returns whether `node` was readmitted.
+    /// Makes node `by` try once to readmit `node` with its new disk, as in `io::admin::replacement`. Each attempt acts
+    /// on the groups' responses to the previous one, which may be stale. Returns whether `node` was readmitted.
     pub(super) fn readmit(&mut self, by: NodeId, node: NodeId) -> bool {
         let host = &self.nodes[&by];
         let Some(process) = &host.process else { return false };
-        let Some(incarnation) = rejected_disk(process, host.time(&self.env), node) else {
+        let Some(incarnation) = rejected_incarnation(process, host.time(&self.env), node) else {
             return false;
         };
         let peering = process.peering();
@@ -129,19 +130,19 @@ impl World {
 
     /// Whether no volume awaits a remount, all peers accept the node's disk, and every group has its voters again.
     pub(super) fn has_node_recovered(&self, id: NodeId) -> bool {
-        self.disk_repairs.volume_loss.as_ref().is_some_and(|it| it.unmounted.is_none())
-            && self.incarnation_of(id).is_some_and(|it| self.is_disk_accepted(id, it))
+        self.disk_repairs.volume_loss.as_ref().is_some_and(|it| it.unmounted_disk.is_none())
+            && self.incarnation_of(id).is_some_and(|it| self.do_peers_accept_disk(id, it))
             && self.group_with_wrong_voters().is_none()
     }
 
-    /// Returns a group whose committed configuration, according to its leader, lacks the map's voters or their current
-    /// disks.
+    /// Returns a group whose committed voters, as its leader reports them, differ from the shard map or include a node
+    /// that is still recorded with a disk that it has lost.
     pub(super) fn group_with_wrong_voters(&self) -> Option<GroupId> {
-        let led = self.leader_memberships();
+        let led = self.members_seen_by_leaders();
         let is_as_placed = |info: &GroupInfo| {
             let Some(members) = led.get(&info.id) else { return false };
             let counts = |&node: &NodeId| match members.incarnations.get(&node) {
-                Some(&named) => self.is_disk_accepted(node, named),
+                Some(&named) => self.do_peers_accept_disk(node, named),
                 None => self.nodes.values().all(|it| stored_incarnations(&it.disk).is_first(node)),
             };
             let changes = !members.outgoing.is_empty() || !members.voters_next.is_empty();
@@ -169,7 +170,7 @@ impl World {
     }
 
     /// Whether no other node has stored a different incarnation for node `id`.
-    fn is_disk_accepted(&self, id: NodeId, incarnation: Incarnation) -> bool {
+    fn do_peers_accept_disk(&self, id: NodeId, incarnation: Incarnation) -> bool {
         let others = self.members().into_iter().filter(|&other| other != id);
         let mut known =
             others.filter_map(|other| stored_incarnations(&self.nodes[&other].disk).known(id));
@@ -181,7 +182,7 @@ impl World {
     }
 
     /// Returns each group's state as seen by its leader with the highest term.
-    fn leader_memberships(&self) -> VecMap<GroupId, GroupMembers> {
+    fn members_seen_by_leaders(&self) -> VecMap<GroupId, GroupMembers> {
         let led = self.reactors().flat_map(Reactor::groups_led);
         let is_latest = |it: &GroupMembers| self.invariants.leader_of(it.group) == Some(it.leader);
         led.filter(is_latest).map(|members| (members.group, members)).collect()
@@ -189,7 +190,11 @@ impl World {
 }
 
 /// Returns the data directory ID of `node` that `process` refuses as a peer, if there is exactly one.
-pub(super) fn rejected_disk(process: &Process, now: Time, node: NodeId) -> Option<Incarnation> {
+pub(super) fn rejected_incarnation(
+    process: &SimulatedProcess,
+    now: Time,
+    node: NodeId,
+) -> Option<Incarnation> {
     let mut refused = process.peering().incarnations().refused(now).filter(|it| it.0 == node);
     refused.next().filter(|_| refused.next().is_none()).map(|it| it.1)
 }

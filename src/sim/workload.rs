@@ -18,6 +18,7 @@
 use std::collections::BTreeMap;
 
 use sunstar_base::{Slot, SlotSet};
+use sunstar_history::Operation::{Append, Compare, CompareAndSet, Delete, Get, Increment, Put};
 use sunstar_history::{Answer, Operation, Record, Status};
 use sunstar_placement::ShardMap;
 
@@ -33,7 +34,7 @@ pub(super) struct Workload {
     pub(super) read_percent: u32,
     /// The percentage of requests that are atomic batches.
     pub(super) atomic_batch_percent: u32,
-    /// The percentage of single operations that are sent as Redis commands, along with unrecorded writes.
+    /// The percentage of unbatched operations sent as Redis commands, along with extra writes not in the history.
     pub(super) redis_command_percent: u32,
     pub(super) value_bytes_max: usize,
     /// The keys; the first [`HOT_KEY_COUNT`] are the hot ones.
@@ -52,7 +53,7 @@ const HOT_KEY_COUNT: usize = 3;
 const BATCH_KEYS_MAX: usize = 4;
 
 /// The suffix that marks an appended string as written by an atomic batch, for the atomicity check.
-const BATCH_TOKEN_SUFFIX: &[u8] = b"+>";
+const ATOMIC_BATCH_MARKER: &[u8] = b"+>";
 
 /// The size beyond which a list is only read, because the checks scan all of its bytes.
 const LIST_BYTES_MAX: i64 = 4 << 10;
@@ -139,17 +140,16 @@ impl Workload {
 
 /// Generates at least `count` keys of mixed kinds, with at least one in each group. Some have a hash tag.
 fn keys_of_every_group(count: usize, random: &mut fastrand::Rng, map: &ShardMap) -> Vec<Key> {
-    let mut keys: Vec<Key> = (0..count)
-        .map(|i| {
-            let family = KEY_KINDS[random.usize(0..KEY_KINDS.len())];
-            let letter = &format!("{family:?}").to_lowercase()[..1];
-            let name = match random.u32(0..3) {
-                0 => format!("{{tag{}}}{letter}{i}", random.u32(0..3)),
-                _ => format!("{letter}{i}"),
-            };
-            Key { name: name.into_bytes(), kind: family }
-        })
-        .collect();
+    let random_key = |i: usize| {
+        let family = KEY_KINDS[random.usize(0..KEY_KINDS.len())];
+        let letter = &format!("{family:?}").to_lowercase()[..1];
+        let name = match random.u32(0..3) {
+            0 => format!("{{tag{}}}{letter}{i}", random.u32(0..3)),
+            _ => format!("{letter}{i}"),
+        };
+        Key { name: name.into_bytes(), kind: family }
+    };
+    let mut keys: Vec<Key> = (0..count).map(random_key).collect();
     let owner = |key: &Key| map.group_of(Slot::of_key(&key.name));
     for group in &map.groups {
         if !keys.iter().any(|key| owner(key) == group.id) {
@@ -178,17 +178,17 @@ pub(super) struct CommandGenerator {
     /// The client's number. Every value and token includes it, so no two clients write the same bytes.
     client: u64,
     /// The counter that makes each written value or appended string unique.
-    next_value: u64,
+    unique_value_counter: u64,
     /// The value that this client last read or wrote for each key, which a compare-and-set then expects.
     known_values: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The last known size of each list, in bytes.
-    list_sizes: BTreeMap<Vec<u8>, i64>,
+    list_bytes_by_key: BTreeMap<Vec<u8>, i64>,
 }
 
 impl CommandGenerator {
     pub(super) fn new(client: u64, random: fastrand::Rng) -> Self {
-        let (known_values, list_sizes) = Default::default();
-        Self { random, client, next_value: 0, known_values, list_sizes }
+        let (known_values, list_bytes_by_key) = Default::default();
+        Self { random, client, unique_value_counter: 0, known_values, list_bytes_by_key }
     }
 
     /// Generates the next command with its key, or several that form an atomic batch.
@@ -203,7 +203,7 @@ impl CommandGenerator {
             }
         }
         let operation = if self.random.u32(0..100) < workload.read_percent {
-            Operation::Get
+            Get
         } else {
             self.random_write(name, *kind, workload.value_bytes_max)
         };
@@ -218,14 +218,12 @@ impl CommandGenerator {
         keys.truncate(BATCH_KEYS_MAX);
         let mut token = self.unique_value(0);
         token.pop();
-        token.extend_from_slice(BATCH_TOKEN_SUFFIX);
+        token.extend_from_slice(ATOMIC_BATCH_MARKER);
         let mut commands = Vec::new();
         for Key { name, kind } in keys.iter().copied() {
             let operation = match self.random_write(name, *kind, workload.value_bytes_max) {
-                Operation::Get => continue,
-                Operation::Append { .. } if *kind == KeyKind::List => {
-                    Operation::Append { value: token.clone() }
-                }
+                Get => continue,
+                Append { .. } if *kind == KeyKind::List => Append { value: token.clone() },
                 operation => operation,
             };
             commands.push((name.clone(), operation));
@@ -235,7 +233,7 @@ impl CommandGenerator {
             && self.random.u32(0..3) == 0
         {
             let expected = self.expected_value(name);
-            commands.push((name.clone(), Operation::Compare { expected }));
+            commands.push((name.clone(), Compare { expected }));
         }
         commands
     }
@@ -247,15 +245,13 @@ impl CommandGenerator {
 
     /// Updates the known values and lengths from a command's reply.
     pub(super) fn record_answer(&mut self, key: &[u8], operation: &Operation, answer: &Answer) {
-        if let Operation::Append { .. } = operation {
-            self.list_sizes.insert(key.to_vec(), answer.number);
+        if let Append { .. } = operation {
+            self.list_bytes_by_key.insert(key.to_vec(), answer.number);
         }
         let holds = match (operation, answer.status) {
-            (Operation::Get, _) => answer.value.clone(),
-            (Operation::Put { value } | Operation::CompareAndSet { value, .. }, Status::Done) => {
-                Some(value.clone())
-            }
-            (Operation::Delete, _) => None,
+            (Get, _) => answer.value.clone(),
+            (Put { value } | CompareAndSet { value, .. }, Status::Done) => Some(value.clone()),
+            (Delete, _) => None,
             _ => return,
         };
         self.known_values.insert(key.to_vec(), holds);
@@ -263,25 +259,19 @@ impl CommandGenerator {
 
     fn random_write(&mut self, key: &[u8], family: KeyKind, value_max: usize) -> Operation {
         match (family, self.random.u32(0..100)) {
-            (KeyKind::List, _) if self.list_sizes.get(key) > Some(&LIST_BYTES_MAX) => {
-                Operation::Get
-            }
-            (KeyKind::List, _) | (KeyKind::Mixed, 0..20) => {
-                Operation::Append { value: self.unique_value(0) }
-            }
-            (KeyKind::Counter, _) => Operation::Increment { delta: self.random.i64(-9..=9) },
-            (KeyKind::Mixed, 20..45) => Operation::Increment { delta: self.edge_case_integer() },
+            (KeyKind::List, _) if self.list_bytes_by_key.get(key) > Some(&LIST_BYTES_MAX) => Get,
+            (KeyKind::List, _) | (KeyKind::Mixed, 0..20) => Append { value: self.unique_value(0) },
+            (KeyKind::Counter, _) => Increment { delta: self.random.i64(-9..=9) },
+            (KeyKind::Mixed, 20..45) => Increment { delta: self.edge_case_integer() },
             (KeyKind::Mixed, 45..60) => {
-                Operation::Put { value: self.edge_case_integer().to_string().into_bytes() }
+                Put { value: self.edge_case_integer().to_string().into_bytes() }
             }
-            (KeyKind::Register | KeyKind::Mixed, 60..75) => Operation::Delete,
+            (KeyKind::Register | KeyKind::Mixed, 60..75) => Delete,
             (KeyKind::Register, 0..30) | (KeyKind::Mixed, 75..85) => {
                 let expected = self.expected_value(key);
-                Operation::CompareAndSet { expected, value: self.unique_value(value_max) }
+                CompareAndSet { expected, value: self.unique_value(value_max) }
             }
-            (KeyKind::Register | KeyKind::Mixed, _) => {
-                Operation::Put { value: self.unique_value(value_max) }
-            }
+            (KeyKind::Register | KeyKind::Mixed, _) => Put { value: self.unique_value(value_max) },
         }
     }
 
@@ -305,8 +295,8 @@ impl CommandGenerator {
 
     /// Returns a unique value: `<client.number>`, padded to at most `length_max` bytes.
     fn unique_value(&mut self, length_max: usize) -> Vec<u8> {
-        self.next_value += 1;
-        let mut value = format!("<{}.{}>", self.client, self.next_value).into_bytes();
+        self.unique_value_counter += 1;
+        let mut value = format!("<{}.{}>", self.client, self.unique_value_counter).into_bytes();
         let padding = self.random.usize(0..=length_max).saturating_sub(value.len());
         value.resize(value.len() + padding, b'.');
         value
@@ -321,8 +311,8 @@ pub(super) fn find_non_atomic_batch<'a>(
 ) -> Option<(&'a [u8], Vec<&'a [u8]>)> {
     let mut lists: BTreeMap<&[u8], Vec<&[u8]>> = BTreeMap::new();
     for Record { key, operation, .. } in records {
-        if let Operation::Append { value } = operation
-            && value.ends_with(BATCH_TOKEN_SUFFIX)
+        if let Append { value } = operation
+            && value.ends_with(ATOMIC_BATCH_MARKER)
         {
             lists.entry(value).or_default().push(key);
         }
@@ -378,9 +368,8 @@ mod tests {
             Workload::random(&mut fastrand::Rng::with_seed(7), &ClusterSpec::small(3, 4).map());
         let before: Vec<Vec<u8>> = workload.keys().map(<[u8]>::to_vec).collect();
         for _ in 0..2 {
-            let names: Vec<Vec<u8>> = workload.keys.iter().map(|key| key.name.clone()).collect();
-            for name in &names {
-                workload.rotate_key(name);
+            for key in workload.keys.clone() {
+                workload.rotate_key(&key.name);
             }
         }
         workload.rotate_key(b"nobody's");
@@ -401,7 +390,7 @@ mod tests {
             let mut chooser = CommandGenerator::new(client, random.fork());
             for _ in 0..500 {
                 for (key, operation) in chooser.generate(&workload) {
-                    if let Operation::Append { value } = operation {
+                    if let Append { value } = operation {
                         assert!(written.insert((key, value.clone())), "{value:?}");
                     }
                 }

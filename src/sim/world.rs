@@ -16,7 +16,7 @@ use sunstar_reactor::{Input, Reactor};
 use super::client::client_of_connection;
 use super::clock::NodeClock;
 use super::cluster_spec::ClusterSpec;
-use super::disk_damage::DiskRepairs;
+use super::disk_damage::DiskRepairState;
 use super::environment::{Environment, flip_bit};
 use super::event::Event;
 use super::event_loop::TurnOutcome;
@@ -29,7 +29,7 @@ use super::map_admin::MapAdmin;
 use super::network::{CLIENT_HOST, Delivery, Network, Side, WireId};
 use super::node::{CLUSTER_ID, Membership, Node};
 use super::packet::Packet;
-use super::process::Process;
+use super::process::SimulatedProcess;
 
 /// A simulated cluster with its clients' connections.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub struct World {
     /// The counts of injected faults. The network counts packet faults separately.
     pub(super) fault_counts: FaultCounts,
     pub(super) fault_mix: FaultMix,
-    pub(super) disk_repairs: DiskRepairs,
+    pub(super) disk_repairs: DiskRepairState,
     pub(super) map_admin: MapAdmin,
     pub(super) fault_targets: FaultTargets,
 }
@@ -127,7 +127,7 @@ impl World {
             cluster_invariants: VecMap::new(),
             fault_counts: FaultCounts::default(),
             fault_mix: FaultMix::new(&spec, random.fork()),
-            disk_repairs: DiskRepairs::new(random.fork()),
+            disk_repairs: DiskRepairState::new(random.fork()),
             map_admin: MapAdmin::new(random.fork()),
             spec,
             fault_targets: FaultTargets::default(),
@@ -140,14 +140,14 @@ impl World {
     }
 
     /// Returns the newest shard map that any node has adopted.
-    pub fn map(&self) -> &ShardMap {
+    pub fn shard_map(&self) -> &ShardMap {
         &self.env.newest_map
     }
 
     /// Iterates over the reactors of all running nodes.
     pub(super) fn reactors(&self) -> impl Iterator<Item = &Reactor> {
         let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
-        processes.flat_map(Process::cores).map(|core| &core.reactor)
+        processes.flat_map(SimulatedProcess::cores).map(|core| &core.reactor)
     }
 
     /// Passes an input to a core of node `id`, if the node is running.
@@ -261,7 +261,7 @@ impl World {
     fn deliver_to_client(&mut self, wire: WireId, packet: Packet) -> Option<ClientEvent> {
         let &connection = self.connections.get(&wire)?;
         match packet {
-            Packet::Accepted => Some(ClientEvent::Connected { connection }),
+            Packet::ConnectionAccepted => Some(ClientEvent::Connected { connection }),
             Packet::Bytes(bytes) => Some(ClientEvent::Received { connection, bytes }),
             Packet::Closed => {
                 self.close(connection);
@@ -273,11 +273,11 @@ impl World {
 
     fn handle_event(&mut self, event: Event) -> Option<ClientEvent> {
         self.env.trace.hash_words(&[self.env.now.0]);
-        self.env.trace.hash_words(&event.fingerprint());
+        self.env.trace.hash_words(&event.trace_hash_input());
         match event {
             Event::RunCore(place) => {
                 let node = self.nodes.get_mut(&place.node).expect("a node's place");
-                let outcome = node.run_core(&mut self.env, place.process_id, place.core);
+                let outcome = node.run_core_turn(&mut self.env, place.process_id, place.core);
                 if outcome != TurnOutcome::Idle {
                     let invariants = match node.identity.cluster {
                         CLUSTER_ID => &mut self.invariants,
@@ -332,14 +332,14 @@ impl World {
     }
 
     /// Keeps the cluster at its first version for the duration `after`. Call before the cluster starts.
-    pub(super) fn upgrade_in(&mut self, after: Micros) {
-        self.env.version_max = ClusterVersion::FIRST;
+    pub(super) fn schedule_cluster_upgrade(&mut self, after: Micros) {
+        self.env.cluster_version_max = ClusterVersion::FIRST;
         self.env.schedule_in(after, Event::Upgrade);
     }
 
     fn upgrade(&mut self) {
         let version_max = ClusterVersion::NEWEST;
-        self.env.version_max = version_max;
+        self.env.cluster_version_max = version_max;
         let input = || InboxItem::Input(Input::CapClusterVersion { version_max });
         for process in self.nodes.values_mut().filter_map(|node| node.process.as_mut()) {
             process.broadcast(&mut self.env, input);

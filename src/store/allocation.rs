@@ -22,20 +22,20 @@ pub struct MemoryCost {
     /// The approximate memory use in this release, in bytes.
     pub actual: u64,
     /// The memory use under cluster versions 4 and 5, which is needed to apply their log entries.
-    pub legacy: u64,
+    pub legacy_bytes: u64,
 }
 
 impl MemoryCost {
-    /// Returns an estimate that is `bytes` under both the current and the legacy accounting.
+    /// Returns a memory cost of `bytes` in every cluster version, although older ones use a different formula.
     #[inline]
-    pub const fn same_as_legacy(bytes: u64) -> Self {
-        Self { actual: bytes, legacy: bytes }
+    pub const fn same_in_all_versions(bytes: u64) -> Self {
+        Self { actual: bytes, legacy_bytes: bytes }
     }
 
-    /// Returns the estimate that applies under a cluster version's `rules`.
+    /// Returns the memory cost in bytes by the current or the legacy formula, whichever the cluster version uses.
     #[inline]
-    pub const fn under(self, rules: Rules) -> u64 {
-        if rules.counts_compact_storage() { self.actual } else { self.legacy }
+    pub const fn bytes_for(self, rules: Rules) -> u64 {
+        if rules.counts_compact_storage() { self.actual } else { self.legacy_bytes }
     }
 }
 
@@ -46,7 +46,7 @@ impl Add for MemoryCost {
     #[inline]
     fn add(self, other: Self) -> Self {
         let actual = self.actual.wrapping_add(other.actual);
-        Self { actual, legacy: self.legacy.wrapping_add(other.legacy) }
+        Self { actual, legacy_bytes: self.legacy_bytes.wrapping_add(other.legacy_bytes) }
     }
 }
 
@@ -55,8 +55,8 @@ impl Sub for MemoryCost {
 
     #[inline]
     fn sub(self, other: Self) -> Self {
-        debug_assert!(self.actual >= other.actual && self.legacy >= other.legacy);
+        debug_assert!(self.actual >= other.actual && self.legacy_bytes >= other.legacy_bytes);
         let actual = self.actual.wrapping_sub(other.actual);
-        Self { actual, legacy: self.legacy.wrapping_sub(other.legacy) }
+        Self { actual, legacy_bytes: self.legacy_bytes.wrapping_sub(other.legacy_bytes) }
     }
 }

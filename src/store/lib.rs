@@ -11,8 +11,8 @@
 //! |---|---|
 //! | Set the version and the time for subsequent operations | [`SlotTables::set_log_context`](slots::SlotTables::set_log_context) |
 //! | Read a key | [`SlotTables::live_entry`](slots::SlotTables::live_entry), which gives an [`Entry`](table::Entry) |
-//! | Change a key | [`SlotTables::live_cursor`](slots::SlotTables::live_cursor), which gives a [`KeyCursor`](slots::KeyCursor) |
-//! | Undo changes | [`SlotTables::begin_journal`](slots::SlotTables::begin_journal), then `commit` or `undo` |
+//! | Change a key | [`SlotTables::live_key_cursor`](slots::SlotTables::live_key_cursor), which gives a [`KeyCursor`](slots::KeyCursor) |
+//! | Undo changes | [`SlotTables::begin_journal`](slots::SlotTables::begin_journal), then `commit_journal` or `undo_journal` |
 //! | Learn what has changed | [`effects`] |
 //! | Take a snapshot | [`SlotTables::snapshot_pages`](slots::SlotTables::snapshot_pages) |
 //! | Move or back up a slot | [`transfer`] |

@@ -11,6 +11,6 @@ sunstar_base::planted_bugs! {
     EditKeepsVersion,
     /// A call that exceeds a limit is not rolled back.
     LimitLeavesTrace,
-    /// Keys of a locked slot expire before the prepared requests have run.
+    /// Bug: keys expire while a prepared transaction has their slot locked, before its commands have run.
     HeldKeysExpire,
 }

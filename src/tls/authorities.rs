@@ -59,7 +59,7 @@ impl TrustedCert {
         Certificate::parse(&self.der).expect("parsed when it was listed")
     }
 
-    fn borrow_anchor(&self) -> TrustAnchor<'_> {
+    fn as_trust_anchor(&self) -> TrustAnchor<'_> {
         TrustAnchor {
             subject: self.anchor.subject.as_ref().into(),
             subject_public_key_info: self.anchor.subject_public_key_info.as_ref().into(),
@@ -89,7 +89,7 @@ impl Authorities {
     ) -> Result<UnixTime, Error> {
         let authorities = self.trusted.iter().filter(|it| it.is_authority);
         let ends: Vec<_> = self.find(leaf).into_iter().chain(authorities).collect();
-        let anchors: Vec<_> = ends.iter().map(|it| it.borrow_anchor()).collect();
+        let anchors: Vec<_> = ends.iter().map(|it| it.as_trust_anchor()).collect();
         let (until, refusals) = (Cell::new(now), RefCell::new(Vec::new()));
         let accept = |found: &VerifiedPath<'_>| {
             // Compare pointers, because a renewed certificate and its predecessor have equal trust anchors.
@@ -102,7 +102,7 @@ impl Authorities {
                 webpki::Error::UnknownIssuer
             })
         };
-        match leaf.find_path(intermediates, &anchors, purpose, now, &accept) {
+        match leaf.find_chain(intermediates, &anchors, purpose, now, &accept) {
             Ok(()) => Ok(until.get()),
             Err(error) => Err(most_relevant_error(refusals.take().into_iter().chain([error]))),
         }
@@ -147,9 +147,8 @@ impl Authorities {
         &self,
         cert: &TrustedCert,
     ) -> impl Iterator<Item = Vec<Certificate<'_>>> {
-        cert.issuer_chains
-            .iter()
-            .map(|all| all.iter().map(|&it| self.trusted[it].certificate()).collect())
+        let chains = cert.issuer_chains.iter();
+        chains.map(|chain| chain.iter().map(|&it| self.trusted[it].certificate()).collect())
     }
 
     pub(crate) fn subjects(&self) -> Vec<DistinguishedName> {
@@ -161,11 +160,10 @@ impl Authorities {
     }
 }
 
-/// Returns the first error, preferring one about the wrong role (client or server), as callers then try the other.
+/// Returns the first error, but prefers a client/server usage mismatch, on which callers retry with the other usage.
 fn most_relevant_error(refusals: impl Iterator<Item = Error>) -> Error {
-    refusals
-        .min_by_key(|it| !is_wrong_purpose(it))
-        .unwrap_or(CertificateError::UnknownIssuer.into())
+    let preferred = refusals.min_by_key(|it| !is_wrong_purpose(it));
+    preferred.unwrap_or(CertificateError::UnknownIssuer.into())
 }
 
 /// Returns, for each certificate, the indexes of its issuers in `all`. A root has none.

@@ -10,7 +10,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection};
 
 use crate::authorities::{Authorities, TrustedCert};
-use crate::crypto::provider;
+use crate::crypto::crypto_provider;
 use crate::error::{TlsError, handshake_error};
 use crate::pem::{load_ca_file, load_certified_key};
 use crate::tunnel::Tunnel;
@@ -47,10 +47,8 @@ impl ClientTls {
         let found = rustls_native_certs::load_native_certs().certs;
         // Skip unparsable certificates, because system stores contain very old ones.
         let listed = found.into_iter().flat_map(TrustedCert::new).collect();
-        Self::with_trust(
-            Verifier::new(Authorities::new(listed).into(), VerifyMode::SystemRoots),
-            own,
-        )
+        let verifier = Verifier::new(Authorities::new(listed).into(), VerifyMode::SystemRoots);
+        Self::with_trust(verifier, own)
     }
 
     fn with_trust(trust: Arc<Verifier>, own: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
@@ -85,8 +83,8 @@ pub(crate) fn build_client_config(
     trust: Arc<Verifier>,
     own: Option<Arc<CertifiedKey>>,
 ) -> ClientConfig {
-    let builder =
-        ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions");
     let builder = builder.dangerous().with_custom_certificate_verifier(trust);
     let mut config = match own {

@@ -24,15 +24,15 @@ pub(crate) fn permits_certificate(
 fn general_names(certificate: &Certificate<'_>, is_leaf: bool) -> Option<Vec<Vec<u8>>> {
     let (mut names, subject) = (Vec::new(), certificate.subject());
     for name in certificate.extension(SUBJECT_ALT_NAME).map_or(Some(Vec::new()), der_children)? {
-        names.push(match value_for_oid(name, UTF8_MAILBOX).filter(|_| name[0] == OTHER_NAME_TAG) {
+        let mailbox = value_for_oid(name, SMTP_UTF8_MAILBOX_OID);
+        names.push(match mailbox.filter(|_| name[0] == OTHER_NAME_TAG) {
             Some(wrapped) => encode_der(EMAIL_TAG, &[der_content(der_content(wrapped)?)?]),
             None => name.to_vec(),
         });
     }
     if is_leaf && !names.iter().any(|it| it[0] == DNS_NAME) {
-        let hosts = attribute_values(subject, COMMON_NAME)
-            .filter_map(decode_string)
-            .filter(|it| looks_like_hostname(it));
+        let common_names = attribute_values(subject, COMMON_NAME).filter_map(decode_string);
+        let hosts = common_names.filter(|it| looks_like_hostname(it));
         names.extend(hosts.map(|it| encode_der(DNS_NAME, &[it.as_bytes()])));
     }
     for mailbox in attribute_values(subject, EMAIL_ADDRESS) {
@@ -136,4 +136,4 @@ const DIRECTORY_NAME_TAG: u8 = 0xa4;
 const URI_TAG: u8 = 0x86;
 
 const EMAIL_ADDRESS: &[u8] = &[0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
-const UTF8_MAILBOX: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 8, 9];
+const SMTP_UTF8_MAILBOX_OID: &[u8] = &[0x06, 8, 0x2b, 6, 1, 5, 5, 7, 8, 9];

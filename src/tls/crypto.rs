@@ -31,7 +31,8 @@ static RING_PROVIDER: LazyLock<CryptoProvider> = LazyLock::new(ring::default_pro
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let WebPkiSupportedAlgorithms { all, mapping } =
         RING_PROVIDER.signature_verification_algorithms;
-    let added = || ECDSA.iter().map(|it| (it.hash.scheme(), it as SignatureVerifier));
+    let added =
+        || ECDSA.iter().map(|it| (it.hash_algorithm.signature_scheme(), it as SignatureVerifier));
     // List P-521 last, so that the peer prefers the faster algorithms of `ring`.
     let schemes =
         mapping.iter().copied().chain([(SignatureScheme::ECDSA_NISTP521_SHA512, &[][..])]);
@@ -52,7 +53,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 });
 
 /// Returns the crypto provider used for all TLS connections.
-pub fn provider() -> Arc<CryptoProvider> {
+pub fn crypto_provider() -> Arc<CryptoProvider> {
     PROVIDER.clone()
 }
 
@@ -62,17 +63,17 @@ pub(crate) fn signature_algorithms() -> &'static WebPkiSupportedAlgorithms {
 
 /// The verifiers that `ring` lacks. P-521 is first, because TLS 1.3 tries only a scheme's first verifier.
 static ECDSA: [Ecdsa; 5] = [
-    Ecdsa { curve: Curve::P521, hash: Hash::Sha512 },
-    Ecdsa { curve: Curve::P521, hash: Hash::Sha384 },
-    Ecdsa { curve: Curve::P521, hash: Hash::Sha256 },
-    Ecdsa { curve: Curve::P384, hash: Hash::Sha512 },
-    Ecdsa { curve: Curve::P256, hash: Hash::Sha512 },
+    Ecdsa { curve: Curve::P521, hash_algorithm: Hash::Sha512 },
+    Ecdsa { curve: Curve::P521, hash_algorithm: Hash::Sha384 },
+    Ecdsa { curve: Curve::P521, hash_algorithm: Hash::Sha256 },
+    Ecdsa { curve: Curve::P384, hash_algorithm: Hash::Sha512 },
+    Ecdsa { curve: Curve::P256, hash_algorithm: Hash::Sha512 },
 ];
 
 #[derive(Debug)]
 struct Ecdsa {
     curve: Curve,
-    hash: Hash,
+    hash_algorithm: Hash,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,7 +92,7 @@ enum Hash {
 
 impl Hash {
     /// Returns the signature scheme under which TLS 1.2 uses this hash, with any curve.
-    const fn scheme(self) -> SignatureScheme {
+    const fn signature_scheme(self) -> SignatureScheme {
         match self {
             Self::Sha256 => SignatureScheme::ECDSA_NISTP256_SHA256,
             Self::Sha384 => SignatureScheme::ECDSA_NISTP384_SHA384,
@@ -118,7 +119,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let digest = self.hash.padded_digest(message);
+        let digest = self.hash_algorithm.padded_digest(message);
         macro_rules! verify {
             ($curve:ident) => {
                 $curve::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
@@ -143,7 +144,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        match self.hash {
+        match self.hash_algorithm {
             Hash::Sha256 => alg_id::ECDSA_SHA256,
             Hash::Sha384 => alg_id::ECDSA_SHA384,
             Hash::Sha512 => alg_id::ECDSA_SHA512,

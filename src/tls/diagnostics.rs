@@ -35,7 +35,8 @@ impl CertDiagnostics {
         for listed in all.trusted[..count].iter().filter(|it| it.is_authority) {
             let name = display_name(listed.certificate().subject());
             let (mut good, mut defect) = (Vec::new(), None);
-            for chain in same_identity_certs(all, listed).flat_map(|it| all.issuer_chains(it)) {
+            let equivalents = certs_with_subject_and_key(all, listed);
+            for chain in equivalents.flat_map(|it| all.issuer_chains(it)) {
                 match check_authorities(&chain, 0, now) {
                     Ok(_) => good.push(chain),
                     Err(invalid) => defect = Some(invalid.to_string()),
@@ -62,7 +63,7 @@ impl CertDiagnostics {
 }
 
 /// Returns `cert` and all certificates with its subject and key, since an expired CA is harmless beside its renewal.
-fn same_identity_certs<'a>(
+fn certs_with_subject_and_key<'a>(
     all: &'a Authorities,
     cert: &TrustedCert,
 ) -> impl Iterator<Item = &'a TrustedCert> {

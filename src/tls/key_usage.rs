@@ -19,7 +19,8 @@ pub(crate) enum Purpose {
 
 impl<'a> Certificate<'a> {
     pub(crate) fn is_ca(&self) -> bool {
-        (self.has_ca_flag() || self.is_legacy_root()) && self.allows_usage(KEY_USAGE, KEY_CERT_SIGN)
+        (self.has_ca_flag() || self.is_legacy_root_ca())
+            && self.allows_usage(KEY_USAGE, KEY_CERT_SIGN)
     }
 
     /// Returns whether this certificate may identify a server or client. A CA with name constraints may not, because
@@ -70,7 +71,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns whether this is a legacy root certificate that predates `basicConstraints`.
-    fn is_legacy_root(&self) -> bool {
+    fn is_legacy_root_ca(&self) -> bool {
         let has = |identifier| self.extension(identifier).is_some();
         let has_ca_usage =
             has(KEY_USAGE) || (has(NETSCAPE_TYPE) && self.allows_usage(NETSCAPE_TYPE, NETSCAPE_CA));

@@ -36,11 +36,11 @@ pub(crate) struct Leaf<'a> {
     pub(crate) has_alternative_names: bool,
     /// The certificate's bytes as the peer sent them.
     pub(crate) der: &'a [u8],
-    original: Certificate<'a>,
+    original_cert: Certificate<'a>,
     /// The signed portion (`TBSCertificate`) of the certificate in `webpki_der`.
     signed_bytes: Vec<u8>,
     /// A synthesized `subjectAltName` extension, if the host is named only in the CN.
-    added_names: Option<Vec<u8>>,
+    synthesized_alt_names: Option<Vec<u8>>,
 }
 
 impl<'a> Leaf<'a> {
@@ -58,32 +58,39 @@ impl<'a> Leaf<'a> {
         let original = Certificate::parse(der)?;
         let has_alternative_names = original.extension(SUBJECT_ALT_NAME).is_some();
         let mut kept: Vec<_> =
-            original.extensions.iter().copied().filter(|it| !can_drop_extension(it)).collect();
-        let added_names = (names_host && !has_alternative_names)
+            original.extensions.iter().copied().filter(|it| !is_ignorable_extension(it)).collect();
+        let synthesized_alt_names = (names_host && !has_alternative_names)
             .then(|| common_names(original.subject()))
             .flatten();
         let (mut webpki_der, mut signed_bytes) = (der.into(), original.signed_bytes.to_vec());
-        if !original.is_v3 || kept.len() < original.extensions.len() || added_names.is_some() {
-            kept.extend(added_names.as_deref());
+        let drops_extensions = kept.len() < original.extensions.len();
+        if !original.is_v3 || drops_extensions || synthesized_alt_names.is_some() {
+            kept.extend(synthesized_alt_names.as_deref());
             let extensions = encode_der(EXTENSIONS, &[&encode_der(SEQUENCE, &kept)]);
             signed_bytes =
                 encode_der(SEQUENCE, &[VERSION_3, &original.tbs_fields.concat(), &extensions]);
-            webpki_der =
-                encode_der(SEQUENCE, &[&signed_bytes, original.algorithm, original.signature])
-                    .into();
+            let parts = [&signed_bytes[..], original.algorithm, original.signature];
+            webpki_der = encode_der(SEQUENCE, &parts).into();
         }
-        Some(Self { webpki_der, has_alternative_names, der, original, signed_bytes, added_names })
+        Some(Self {
+            webpki_der,
+            has_alternative_names,
+            der,
+            original_cert: original,
+            signed_bytes,
+            synthesized_alt_names,
+        })
     }
 
     /// Returns the original certificate, plus any `subjectAltName` synthesized from its CN.
     pub(crate) fn with_synthesized_san(&self) -> Certificate<'_> {
-        let mut named = self.original.clone();
-        named.extensions.extend(self.added_names.as_deref());
+        let mut named = self.original_cert.clone();
+        named.extensions.extend(self.synthesized_alt_names.as_deref());
         named
     }
 
     /// Calls `accept` on each valid path to one of `roots` that `webpki` finds, until one is accepted.
-    pub(crate) fn find_path(
+    pub(crate) fn find_chain(
         &self,
         intermediates: &[CertificateDer<'_>],
         roots: &[TrustAnchor<'_>],
@@ -91,8 +98,13 @@ impl<'a> Leaf<'a> {
         now: UnixTime,
         accept: &dyn Fn(&VerifiedPath<'_>) -> Result<(), webpki::Error>,
     ) -> Result<(), Error> {
-        let (rewritten, original) = (&self.signed_bytes[..], self.original.signed_bytes);
-        let redirect = |&algorithm| RewrittenCertVerifier { algorithm, rewritten, original };
+        let (rewritten_signed_bytes, original_signed_bytes) =
+            (&self.signed_bytes[..], self.original_cert.signed_bytes);
+        let redirect = |&algorithm| RewrittenCertVerifier {
+            algorithm,
+            rewritten_signed_bytes,
+            original_signed_bytes,
+        };
         let redirected: Vec<_> = signature_algorithms().all.iter().map(redirect).collect();
         let algorithms: Vec<_> = redirected.iter().map(|it| it as _).collect();
         let leaf = EndEntityCert::try_from(&self.webpki_der).map_err(from_webpki)?;
@@ -111,17 +123,17 @@ impl<'a> Leaf<'a> {
 
     /// Checks only the validity period, and returns its end.
     pub(crate) fn verify_dates(&self, time: UnixTime) -> Result<UnixTime, Error> {
-        check_dates(&self.original, time)
+        check_dates(&self.original_cert, time)
     }
 }
 
-/// Verifies the signature of a leaf that was rewritten for `webpki` against the leaf's original bytes. An attacker
-/// cannot use the rewritten form as an intermediate, because it is never a CA.
+/// A signature verifier for a leaf certificate that was rewritten so that `webpki` accepts it: it checks the original
+/// bytes instead. The rewritten form is never a CA, so an attacker cannot use it as an intermediate.
 #[derive(Debug)]
 struct RewrittenCertVerifier<'a> {
     algorithm: &'static dyn SignatureVerificationAlgorithm,
-    rewritten: &'a [u8],
-    original: &'a [u8],
+    rewritten_signed_bytes: &'a [u8],
+    original_signed_bytes: &'a [u8],
 }
 
 impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
@@ -131,7 +143,11 @@ impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let message = if message == self.rewritten { self.original } else { message };
+        let message = if message == self.rewritten_signed_bytes {
+            self.original_signed_bytes
+        } else {
+            message
+        };
         self.algorithm.verify_signature(key, message, signature)
     }
 
@@ -147,7 +163,7 @@ impl SignatureVerificationAlgorithm for RewrittenCertVerifier<'_> {
 /// Returns whether an extension is `CA:TRUE` or critical policies, which `webpki` rejects in a leaf. Dropping them is
 /// safe: a CA [valid for handshakes](Certificate::may_be_leaf) could issue itself a leaf, and no policy is
 /// required.
-fn can_drop_extension(extension: &[u8]) -> bool {
+fn is_ignorable_extension(extension: &[u8]) -> bool {
     sets_ca_flag(extension)
         || matches!(der_children(extension).as_deref(), Some([CERT_POLICIES, DER_TRUE, _]))
 }

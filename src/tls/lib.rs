@@ -31,7 +31,7 @@ mod tunnel;
 mod verifier;
 
 pub use client::{ClientTls, host_of};
-pub use crypto::provider;
+pub use crypto::crypto_provider;
 pub use diagnostics::CertDiagnostics;
 pub use error::{TlsError, explain};
 pub use node::{CertRequirements, NodeFiles, NodeTls};

@@ -15,7 +15,7 @@ use rustls::{Error, ServerConfig, ServerConnection};
 
 use crate::authorities::Authorities;
 use crate::client::{self, ClientTls, server_name};
-use crate::crypto::provider;
+use crate::crypto::crypto_provider;
 use crate::diagnostics::CertDiagnostics;
 use crate::error::{CertError, TlsError, is_wrong_purpose};
 use crate::key_usage::Purpose;
@@ -66,10 +66,11 @@ pub struct NodeTls {
     pub connector: ClientTls,
     /// The earliest expiry among the node's certificates and its peer certificate's CAs, in Unix seconds.
     pub expires_at: u64,
-    /// Whether this node's peer certificate is server-only or lacks a `subjectAltName`. If so, it allows that in peers.
+    /// Whether this node's certificate for other nodes is marked for server use only, or lacks a `subjectAltName`. If
+    /// so, the node also accepts such certificates from its peers.
     pub nonstandard_cert: bool,
     /// Whether the peer certificate names this node's addresses. Can be false only for a single node.
-    pub covers_node_addresses: bool,
+    pub cert_names_own_addresses: bool,
     /// A warning that explains why some clients will reject this node's certificate.
     pub warning: Option<Arc<TlsError>>,
 }
@@ -99,7 +100,7 @@ impl NodeTls {
         if form.is_for_servers_only && files.client_ca.is_some() && !requirements.is_single_node {
             return Err(TlsError::for_path(own_path)(CertError::ClientAuthRequired.into()));
         }
-        let (covers_node_addresses, warning) =
+        let (cert_names_own_addresses, warning) =
             check_host_names(files, requirements, [&own, &public], form.is_nonstandard)?;
         let public_until = Leaf::parse_client_cert(&public.cert[0])
             .and_then(|leaf| leaf.verify_dates(UnixTime::now()))
@@ -110,10 +111,8 @@ impl NodeTls {
         let purposes: &[_] =
             if is_lenient { &[Purpose::Server] } else { &[Purpose::Server, Purpose::Client] };
         review.add(&files.ca, &node_cas, node_cas.trusted.len(), purposes);
-        if form.is_for_servers_only
-            && !requirements.is_single_node
-            && !requirements.allows_nonstandard_peers
-        {
+        let is_strict = !requirements.is_single_node && !requirements.allows_nonstandard_peers;
+        if form.is_for_servers_only && is_strict {
             let cause = "it is for servers only, so nodes whose own certificate is not will refuse it: \
                          if there are any, set tls.lenient_peers on all nodes";
             review.notes.push(TlsError::new(own_path, cause));
@@ -137,7 +136,7 @@ impl NodeTls {
             connector: outgoing.into(),
             expires_at: form.expires_at.min(public_until).as_secs(),
             nonstandard_cert: form.is_nonstandard,
-            covers_node_addresses,
+            cert_names_own_addresses,
             warning: warning.map(Arc::new),
         })
     }
@@ -206,9 +205,9 @@ fn client_verifier(
     Ok(Verifier::new(all.into(), VerifyMode::Standard))
 }
 
-/// Checks that the certificates name the node's addresses. A missing name is an error in a peer certificate. It is a
-/// warning in one meant for Redis clients, or a single node's only one: public CAs do not certify internal addresses,
-/// and many clients check no name. Also returns whether the peer certificate names the node.
+/// Checks that the certificates are valid for the node's addresses, and returns whether the peer certificate is. A
+/// mismatch in the peer certificate is an error. In the certificate for Redis clients, or the only certificate of a
+/// single node, it is just a warning: public CAs do not certify internal addresses, and many clients check no name.
 fn check_host_names(
     files: &NodeFiles,
     requirements: &CertRequirements,
@@ -253,8 +252,8 @@ fn server_tunnel(config: &Arc<ServerConfig>) -> Tunnel {
 }
 
 fn server_config(own: CertResolver, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
-    let builder =
-        ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+    let builder = ServerConfig::builder_with_provider(crypto_provider())
+        .with_safe_default_protocol_versions();
     let builder = builder.expect("ring has both versions").with_client_cert_verifier(clients);
     let mut config = builder.with_cert_resolver(Arc::new(own));
     config.session_storage = Arc::new(NoServerSessionStorage {});

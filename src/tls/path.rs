@@ -60,7 +60,7 @@ pub(crate) fn check_authorities(
     for (index, authority) in path.iter().enumerate().skip(leaf_count) {
         let invalid = |flaw| InvalidIssuer { name: display_name(authority.subject()), flaw };
         until = until.min(check_authority(authority, now).map_err(invalid)?);
-        check_issued_certs(authority, &path[..index], leaf_count).map_err(invalid)?;
+        check_ca_constraints(authority, &path[..index], leaf_count).map_err(invalid)?;
     }
     Ok(until)
 }
@@ -79,7 +79,7 @@ fn check_authority(authority: &Certificate<'_>, now: UnixTime) -> Result<UnixTim
     }
 }
 
-fn check_issued_certs(
+fn check_ca_constraints(
     authority: &Certificate<'_>,
     below: &[Certificate<'_>],
     leaf_count: usize,

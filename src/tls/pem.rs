@@ -12,7 +12,7 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
 use crate::authorities::{Authorities, TrustedCert};
-use crate::crypto::provider;
+use crate::crypto::crypto_provider;
 use crate::der_elements::{der_children, der_content};
 use crate::error::{CertError, TlsError};
 use crate::leaf::Leaf;
@@ -28,7 +28,7 @@ pub(crate) fn load_certified_key(chain: &Path, key: &Path) -> Result<Arc<Certifi
              `openssl pkey -in FILE -out key.pem`, or `openssl pkcs12 -in FILE -noenc -out key.pem`";
         TlsError::new(key, cause)
     })?;
-    let signer = provider().key_provider.load_private_key(secret);
+    let signer = crypto_provider().key_provider.load_private_key(secret);
     let signer = signer.map_err(|_| TlsError::for_path(key)(CertError::UnsupportedKey.into()))?;
     let public = Leaf::parse_client_cert(&certificates[0])
         .and_then(|leaf| {

@@ -103,7 +103,7 @@ fn nodes_verify_each_other() {
 /// The number of records that a test session may encrypt with one key.
 const RECORDS_MAX: u64 = 1_024;
 
-fn with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+fn suite_with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
     let common =
         |own: &CipherSuiteCommon| CipherSuiteCommon { confidentiality_limit: RECORDS_MAX, ..*own };
     match suite {
@@ -119,10 +119,11 @@ fn with_record_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
 }
 
 /// Returns a client and a server session that have each sent one record of application data.
-fn tunnel_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
+fn connected_tls_pair(version: &'static SupportedProtocolVersion) -> [Tunnel; 2] {
     let (_directory, ca, file) = issue_node_cert();
-    let cipher_suites = provider().cipher_suites.iter().copied().map(with_record_limit).collect();
-    let provider = Arc::new(CryptoProvider { cipher_suites, ..(*provider()).clone() });
+    let cipher_suites =
+        crypto_provider().cipher_suites.iter().copied().map(suite_with_record_limit).collect();
+    let provider = Arc::new(CryptoProvider { cipher_suites, ..(*crypto_provider()).clone() });
     let roots = vec![pem::trusted_certs(&ca.file).unwrap().remove(0).anchor];
     let client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[version])
@@ -156,7 +157,7 @@ fn send(from: &mut Tunnel, to: &mut Tunnel, content: &[u8]) -> io::Result<Vec<u8
 fn a_damaged_record_fails_the_session_in_both_directions() {
     for version in [&version::TLS12, &version::TLS13] {
         for victim in 0..2 {
-            let mut both = tunnel_pair(version);
+            let mut both = connected_tls_pair(version);
             both.rotate_left(victim);
             let ([victim, other], mut records, mut received) = (&mut both, Vec::new(), Vec::new());
             for content in [b"sound", b"flaws"] {
@@ -176,14 +177,14 @@ fn a_damaged_record_fails_the_session_in_both_directions() {
 }
 
 #[test]
-fn record_limit_ends_tls_12_but_not_tls_13() {
+fn only_tls_12_connections_fail_after_the_maximum_number_of_records() {
     let count = |from: &mut Tunnel, to: &mut Tunnel| {
         (0..3 * RECORDS_MAX).take_while(|_| send(from, to, b"x").is_ok_and(|it| it == b"x")).count()
     };
-    let [mut client, mut server] = tunnel_pair(&version::TLS13);
+    let [mut client, mut server] = connected_tls_pair(&version::TLS13);
     assert_eq!([count(&mut client, &mut server), count(&mut server, &mut client)], [3_072; 2]);
     for sender in 0..2 {
-        let mut both = tunnel_pair(&version::TLS12);
+        let mut both = connected_tls_pair(&version::TLS12);
         both.rotate_left(sender);
         let [from, to] = &mut both;
         assert_eq!(count(from, to), 1_022, "the handshake and `tunnel_pair` took one each");
@@ -193,14 +194,14 @@ fn record_limit_ends_tls_12_but_not_tls_13() {
 
 #[test]
 fn no_data_is_sent_after_the_record_limit_drops_some() {
-    let [mut client, mut server] = tunnel_pair(&version::TLS12);
+    let [mut client, mut server] = connected_tls_pair(&version::TLS12);
     assert!(server.encrypt(&vec![0; 1_024 << 14]).is_err() && server.encrypt(b"x").is_err());
     assert_eq!(send(&mut server, &mut client, b"").unwrap(), b"");
 }
 
 #[test]
 fn a_server_takes_no_request_that_it_could_not_answer() {
-    let [mut client, mut server] = tunnel_pair(&version::TLS12);
+    let [mut client, mut server] = connected_tls_pair(&version::TLS12);
     let mut answered = 0;
     while send(&mut client, &mut server, b"?").unwrap() == b"?" {
         // Replies are longer than requests, so the server is first to reach the limit of TLS records per key.
@@ -213,7 +214,7 @@ fn a_server_takes_no_request_that_it_could_not_answer() {
 
 #[test]
 fn blocking_session_failure_is_not_a_handshake_error() {
-    let [client, mut server] = tunnel_pair(&version::TLS13);
+    let [client, mut server] = connected_tls_pair(&version::TLS13);
     let (own, mut other) = std::os::unix::net::UnixStream::pair().unwrap();
     let (mut stream, mut records) = (client.over(own), Vec::new());
     server.encrypt(b"x").unwrap();

@@ -30,7 +30,7 @@ impl<S: Read + Write + Send> Stream for S {}
 #[derive(Debug)]
 pub struct Tunnel {
     connection: Connection,
-    is_ended: bool,
+    has_input_ended: bool,
     /// Whether the peer has sent application data. If so, a later failure is not a rejected handshake.
     received_data: bool,
     /// The number of application data records queued so far.
@@ -45,7 +45,7 @@ impl Tunnel {
         connection.set_buffer_limit(None);
         Self {
             connection,
-            is_ended: false,
+            has_input_ended: false,
             received_data: false,
             record_count: 0,
             has_failed: false,
@@ -61,8 +61,8 @@ impl Tunnel {
     /// # Errors
     /// `PermissionDenied` if either side refuses the other, `ConnectionAborted` if the session fails later.
     pub fn decrypt(&mut self, mut records: &[u8], mut take: impl FnMut(&[u8])) -> io::Result<()> {
-        self.is_ended |= self.is_near_record_limit();
-        while !records.is_empty() && !self.is_ended {
+        self.has_input_ended |= self.is_near_record_limit();
+        while !records.is_empty() && !self.has_input_ended {
             self.connection.read_tls(&mut records)?;
             let processed = self.connection.process_new_packets();
             // Deliver plaintext even after an error, because the records before the damaged one are authentic.
@@ -74,7 +74,7 @@ impl Tunnel {
                 reader.consume(length);
             }
             let explain = if self.received_data { session_error } else { handshake_error };
-            self.is_ended = processed.map_err(|error| explain(&error))?.peer_has_closed();
+            self.has_input_ended = processed.map_err(|error| explain(&error))?.peer_has_closed();
         }
         Ok(())
     }
@@ -120,7 +120,7 @@ impl Tunnel {
 
     /// Returns whether no more data will be received: the peer sent `close_notify`, or the record limit is near.
     pub const fn is_ended(&self) -> bool {
-        self.is_ended
+        self.has_input_ended
     }
 
     /// Checks that the other side's certificate names the host of `address`.
@@ -146,13 +146,13 @@ impl Tunnel {
 
 /// A blocking TLS stream that distinguishes a broken session, which merits a reconnect, from a rejected handshake.
 struct BlockingSession<S> {
-    session: S,
+    tls_stream: S,
     received_data: bool,
 }
 
 impl<S: Stream + 'static> BlockingSession<S> {
-    fn boxed(session: S) -> Box<dyn Stream> {
-        Box::new(Self { session, received_data: false })
+    fn boxed(tls_stream: S) -> Box<dyn Stream> {
+        Box::new(Self { tls_stream, received_data: false })
     }
 }
 
@@ -167,7 +167,7 @@ impl<S> BlockingSession<S> {
 
 impl<S: Read> Read for BlockingSession<S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.session.read(buffer).map_err(|error| self.classify_error(error))?;
+        let count = self.tls_stream.read(buffer).map_err(|error| self.classify_error(error))?;
         self.received_data |= count > 0;
         Ok(count)
     }
@@ -175,10 +175,10 @@ impl<S: Read> Read for BlockingSession<S> {
 
 impl<S: Write> Write for BlockingSession<S> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.session.write(bytes).map_err(|error| self.classify_error(error))
+        self.tls_stream.write(bytes).map_err(|error| self.classify_error(error))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.session.flush().map_err(|error| self.classify_error(error))
+        self.tls_stream.flush().map_err(|error| self.classify_error(error))
     }
 }

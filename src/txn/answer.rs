@@ -8,25 +8,25 @@ use crate::dating::StepTimes;
 use crate::encoding::{bytes_of, slots_of, take_argument, take_slot, take_word};
 use crate::locks::ANY_OWNER;
 
-/// The tag byte of [`Answer::Committed`] for a single-group (`LOCAL`) command that also used other slots' keys.
+/// The byte that encodes [`Answer::Committed`] if a command sent to one slot (`LOCAL`) also used others in its group.
 pub const STRAYED: u8 = 13;
 
-/// The encoding of [`Answer::Foreign`], which cannot be confused with any command's reply.
+/// The bytes of [`Answer::Foreign`], which says that a key is locked or in another group. No RESP reply equals them.
 pub const FOREIGN_KEY_ANSWER: &[u8] = &[1];
 
-/// The encoded [`Answer::Foreign`] that rejects a per-group request if its prepare result or reply is too large.
+/// The encoded [`Answer::Foreign`] by which a group refuses its part of a transaction if the result is too large.
 pub const REPLY_TOO_LARGE: &[u8] = &[1, 1];
 
 /// A slot's response to a transaction coordinator. No RESP reply starts like one, so a script cannot forge it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// Nothing was executed, because a key is in another group or locked. A request for all of the transaction's
-    /// slots in a group must be retried slot by slot.
+    /// Nothing was executed, because a key is locked or belongs to another group. If the request covered several slots
+    /// of this group, the coordinator must resend it as one request per slot.
     Foreign,
-    /// A combined version of the keys that were read, and the read's reply unless only the version was requested.
+    /// One version number that covers all keys read, and the read's reply (unless only the version was requested).
     Stamped(u64, &'a [u8]),
-    /// Nothing was executed. Holds the primary slot's fencing counter, and the requests that other slots must still
-    /// prepare.
+    /// The transaction cannot run until other slots have prepared the listed requests. The `u64` is the fencing token
+    /// of the slot that decides the commit.
     Needs(u64, Vec<(Slot, &'a [u8])>),
     /// The slot is prepared. Holds its *receipt*: the replies that its requests will give.
     Receipt(&'a [u8]),
@@ -44,14 +44,14 @@ pub enum Answer<'a> {
     Draining,
     /// The slot range was not locked, because this group does not own the given slot.
     Lacks(Slot),
-    /// A pipeline's keys were locked, except for the listed ones. Only in cluster version 4.
+    /// The slot granted a pipeline the locks on all its keys except the listed ones. Only in cluster version 4.
     Claimed(Vec<LockedKey>),
     /// The read did not run, because client pipelines hold locks that must be released first. Holds those locks' IDs.
     Claims(&'a [u8]),
 }
 
 impl<'a> Answer<'a> {
-    /// Encodes the answer. The caller may instead append the last field of `Stamped`, `Receipt` and `Committed` itself.
+    /// Encodes the answer. The last field of `Stamped`, `Receipt` and `Committed` may be left empty and appended later.
     pub fn to_bytes(&self) -> Vec<u8> {
         match self {
             Self::Foreign => FOREIGN_KEY_ANSWER.to_vec(),
@@ -96,19 +96,19 @@ impl<'a> Answer<'a> {
         out.extend_from_slice(&stamp.to_le_bytes());
     }
 
-    /// Returns the conflicting keys that a `Busy` or `Draining` response lists if its group queues lock waiters.
+    /// Returns the locked keys named in a `Busy` or `Draining` response. Only groups with lock wait queues name them.
     pub fn wanted(bytes: &[u8]) -> Option<&[u8]> {
         let ([5, _, wanted @ ..] | [10, wanted @ ..]) = bytes else { return None };
         (wanted.len() > ANY_OWNER.len()).then_some(wanted)
     }
 
     /// Returns the slot of the first key that the coordinator must [wait for](Self::wanted).
-    pub(crate) fn wanted_slot(bytes: &[u8]) -> Option<Slot> {
+    pub(crate) fn first_awaited_key_slot(bytes: &[u8]) -> Option<Slot> {
         // The slot number is in the last two of a key lock's eight bytes.
         take_slot(&mut Self::wanted(bytes)?.get(ANY_OWNER.len() + 6..)?)
     }
 
-    /// Extracts the primary slot's current fencing token from its `Aborted` response to a `COMMIT` request.
+    /// Extracts the current fencing token from the `Aborted` response of the slot that was asked to decide a `COMMIT`.
     pub fn fence(bytes: &[u8]) -> Option<u64> {
         take_word(&mut bytes.strip_prefix(&[7])?)
     }
@@ -117,7 +117,8 @@ impl<'a> Answer<'a> {
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (&(mut tag), mut rest) = bytes.split_first()?;
         if StepTimes::from_answer(bytes).is_some() {
-            (tag, rest) = (tag - StepTimes::PRESENT_BIT, &rest[..rest.len() - StepTimes::BYTES]);
+            tag -= StepTimes::HAS_TIMESTAMPS_BIT;
+            rest = &rest[..rest.len() - StepTimes::BYTES];
         }
         Some(match tag {
             1 => Self::Foreign,

@@ -6,10 +6,11 @@
 
 use crate::encoding::{take, take_word};
 
-/// A group whose clock differs more than this from the proposed timestamp uses its own, to keep TTLs correct.
+/// How far a transaction's timestamp may be from a group's clock. Beyond that, the group uses its own clock instead, to
+/// keep TTLs correct.
 pub const SKEW_MAX_MS: u64 = 250;
 
-/// The time interval in which the replies to a transaction's commands are valid.
+/// The period in which a transaction's replies hold true: from locking its last key until one of its keys expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValidityWindow {
     /// The time at which the transaction locked its last key, in Unix milliseconds.
@@ -17,7 +18,7 @@ pub struct ValidityWindow {
     /// The earliest expiry of the keys that the commands accessed.
     pub expiry: u64,
     /// Whether a command's result depends on the transaction's exact timestamp, not just on which keys have expired.
-    pub is_dated: bool,
+    pub needs_exact_time: bool,
 }
 
 /// The clock readings that a slot appends to its response to the transaction coordinator.
@@ -25,9 +26,9 @@ pub struct ValidityWindow {
 pub struct StepTimes {
     /// The current time on the group's clock.
     pub now: u64,
-    /// The transaction timestamp at which the slot ran its commands, in Unix milliseconds.
+    /// The time, in Unix milliseconds, that the transaction's commands saw as "now" when this slot ran them.
     pub ran_at: u64,
-    /// The range of transaction timestamps for which the commands' replies stay correct, given key expiry.
+    /// The times at which the transaction could run and get the same replies, because the same keys would be expired.
     pub validity: ValidityWindow,
 }
 
@@ -36,19 +37,19 @@ pub struct StepTimes {
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the format")]
 pub struct StepParams {
     /// Identifies the transaction's lock queue entries. All attempts use the same ticket.
-    pub ticket: u64,
-    /// Whether the transaction runs the command of a blocked client that was woken and has a key reserved for it.
-    pub is_woken: bool,
-    /// Whether several clients' calls share the transaction. No call may then use a key that an earlier call has added
-    /// an element to for a blocked client.
+    pub lock_queue_ticket: u64,
+    /// Whether the transaction retries a blocking command, such as `BLPOP`, for which a ready key has been reserved.
+    pub was_blocked: bool,
+    /// Whether the transaction combines several clients' commands. If one pushes to a key that a blocked client waits
+    /// on, no later one may use that key, because the blocked client must be served first.
     pub is_multi_client: bool,
     /// The proposed timestamp in Unix milliseconds, or 0 if the coordinator knows no group's clock.
     pub timestamp: u64,
     /// The milliseconds that have passed since the transaction's proposed timestamp.
-    pub elapsed_ms: u64,
-    /// Whether the primary slot has confirmed `timestamp` as the time at which the transaction runs.
-    pub timestamp_confirmed: bool,
-    /// Whether the step is a read that is validated later, so a leader may answer without confirming its leadership.
+    pub timestamp_age_ms: u64,
+    /// Whether the slot that decides the transaction's commit has confirmed `timestamp` as its execution time.
+    pub is_timestamp_confirmed: bool,
+    /// Whether a leader may answer this read without confirming its leadership, as the result is validated later.
     pub allows_stale_read: bool,
     /// The range of transaction timestamps for which the replies of all slots prepared so far stay correct.
     pub validity: ValidityWindow,
@@ -56,30 +57,31 @@ pub struct StepParams {
 
 impl Default for ValidityWindow {
     fn default() -> Self {
-        Self { locked_at: 0, expiry: u64::MAX, is_dated: false }
+        Self { locked_at: 0, expiry: u64::MAX, needs_exact_time: false }
     }
 }
 
 impl ValidityWindow {
-    /// Returns the intersection of two validity intervals.
+    /// Returns the time window in which the replies covered by `self` and by `other` are all valid.
     #[must_use]
     pub fn intersect(self, other: Self) -> Self {
         Self {
             locked_at: self.locked_at.max(other.locked_at),
             expiry: self.expiry.min(other.expiry),
-            is_dated: self.is_dated || other.is_dated,
+            needs_exact_time: self.needs_exact_time || other.needs_exact_time,
         }
     }
 
-    /// Drops the lock and expiry times, for a slot that ran on its own clock instead of at the transaction's timestamp.
-    /// Other slots cannot compare such times with theirs.
+    /// Clears `locked_at` and `expiry`. Used when a slot executed at its own clock's time instead of the transaction's
+    /// timestamp, because those times cannot be compared with other slots'.
     #[must_use]
     pub fn without_bounds(self) -> Self {
-        Self { is_dated: self.is_dated || self.expiry != u64::MAX, ..Self::default() }
+        let needs_exact_time = self.needs_exact_time || self.expiry != u64::MAX;
+        Self { needs_exact_time, ..Self::default() }
     }
 
     /// Returns whether one of the transaction's keys expired before all of them were locked.
-    pub const fn expired_before_lock(self) -> bool {
+    pub const fn has_key_expired_before_lock(self) -> bool {
         self.expiry <= self.locked_at
     }
 
@@ -87,13 +89,13 @@ impl ValidityWindow {
     pub fn write(self, out: &mut Vec<u8>) {
         out.extend(self.locked_at.to_le_bytes());
         out.extend(self.expiry.to_le_bytes());
-        out.push(self.is_dated.into());
+        out.push(self.needs_exact_time.into());
     }
 
     /// Decodes a validity interval from the front of `bytes`.
-    pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
+    pub fn read(bytes: &mut &[u8]) -> Option<Self> {
         let (locked_at, expiry, [is_dated]) = (take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        Some(Self { locked_at, expiry, is_dated: is_dated != 0 })
+        Some(Self { locked_at, expiry, needs_exact_time: is_dated != 0 })
     }
 }
 
@@ -101,8 +103,8 @@ impl StepTimes {
     /// The size of an encoded `StepTimes`, in bytes.
     pub const BYTES: usize = 33;
 
-    /// The flag in the first byte of a slot's answer which indicates that timestamps are appended to the answer.
-    pub const PRESENT_BIT: u8 = 16;
+    /// This bit is set in the first byte of a slot's response to the coordinator if the response ends with timestamps.
+    pub const HAS_TIMESTAMPS_BIT: u8 = 16;
 
     /// Encodes the timestamps for appending to a slot's answer.
     pub fn to_bytes(self) -> Vec<u8> {
@@ -117,30 +119,30 @@ impl StepTimes {
         let [19 | 20, rest @ ..] = answer else { return None };
         let bytes = &mut &rest.last_chunk::<{ Self::BYTES }>()?[..];
         let (now, ran_at) = (take_word(bytes)?, take_word(bytes)?);
-        Some(Self { now, ran_at, validity: ValidityWindow::decode(bytes)? })
+        Some(Self { now, ran_at, validity: ValidityWindow::read(bytes)? })
     }
 }
 
 impl StepParams {
     /// Returns whether a group whose clock reads `now` accepts the proposed timestamp.
-    pub const fn is_within_skew(&self, now: u64) -> bool {
+    pub const fn is_clock_skew_acceptable(&self, now: u64) -> bool {
         self.timestamp != 0
-            && now.abs_diff(self.timestamp.saturating_add(self.elapsed_ms)) <= SKEW_MAX_MS
+            && now.abs_diff(self.timestamp.saturating_add(self.timestamp_age_ms)) <= SKEW_MAX_MS
     }
 
-    /// Returns whether the replies of the slots prepared so far stay correct if the transaction runs at `timestamp`.
-    pub const fn is_valid_at(&self, timestamp: u64) -> bool {
-        timestamp == self.timestamp || !self.validity.is_dated && timestamp < self.validity.expiry
+    /// Returns whether the replies computed during prepare stay correct if the transaction commits at `timestamp`.
+    pub const fn are_replies_valid_at(&self, timestamp: u64) -> bool {
+        let range = self.validity;
+        timestamp == self.timestamp || !range.needs_exact_time && timestamp < range.expiry
     }
 
     /// Appends the encoded step parameters.
     pub fn write(&self, out: &mut Vec<u8>) {
-        out.extend(
-            [self.ticket, self.timestamp, self.elapsed_ms].into_iter().flat_map(u64::to_le_bytes),
-        );
+        let words = [self.lock_queue_ticket, self.timestamp, self.timestamp_age_ms];
+        out.extend(words.into_iter().flat_map(u64::to_le_bytes));
         out.push(
-            u8::from(self.is_woken)
-                | u8::from(self.timestamp_confirmed) << 1
+            u8::from(self.was_blocked)
+                | u8::from(self.is_timestamp_confirmed) << 1
                 | u8::from(self.is_multi_client) << 2
                 | u8::from(self.allows_stale_read) << 3,
         );
@@ -148,20 +150,20 @@ impl StepParams {
     }
 
     /// Decodes the step parameters from the front of `bytes`.
-    pub fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (ticket, timestamp, elapsed_ms, [flags]) =
+    pub fn read(bytes: &mut &[u8]) -> Option<Self> {
+        let (lock_queue_ticket, timestamp, timestamp_age_ms, [flags]) =
             (take_word(bytes)?, take_word(bytes)?, take_word(bytes)?, take(bytes)?);
-        let [is_woken, timestamp_confirmed, is_multi_client, allows_stale_read] =
+        let [was_blocked, is_timestamp_confirmed, is_multi_client, allows_stale_read] =
             [1, 2, 4, 8].map(|bit| flags & bit != 0);
         Some(Self {
-            ticket,
-            is_woken,
+            lock_queue_ticket,
+            was_blocked,
             is_multi_client,
             timestamp,
-            elapsed_ms,
-            timestamp_confirmed,
+            timestamp_age_ms,
+            is_timestamp_confirmed,
             allows_stale_read,
-            validity: ValidityWindow::decode(bytes)?,
+            validity: ValidityWindow::read(bytes)?,
         })
     }
 }

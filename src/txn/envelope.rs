@@ -24,7 +24,7 @@ use sunstar_base::sources::SOURCES;
 
 use crate::dating::StepParams;
 use crate::encoding::{take_argument, take_slot, take_word};
-use crate::guests::SERVE_COMMAND;
+use crate::guests::SERVE_WAITERS_COMMAND;
 use crate::locks::{LOCKS_COMMAND, LockOp};
 use crate::reads::TRACK_READS_PREFIX;
 use crate::step::{CROSS, EACH, GROUPED, RUNS, Step};
@@ -40,7 +40,7 @@ pub enum Envelope<'a> {
     TxnStep(StepCall<'a>),
     /// `LOCKS verb …`: a request to the group's lock table.
     LockRequest(LockCall<'a>),
-    /// `RUNS firsts call…`: the first slot of each locked range, then a command that may use the whole keyspace.
+    /// A command that may use any key, encoded as `RUNS firsts call…`. `firsts` lists where each locked slot range starts.
     WholeKeyspace(&'a [u8], CallArgs<'a>),
     /// `EACH call…`: the calls of several clients that share one transaction, each as an argument.
     MultiClientCalls(CallArgs<'a>),
@@ -69,62 +69,64 @@ pub enum Envelope<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StepCall<'a> {
     /// [`Step::Local`]: executes the wrapped call if this group has all its keys.
-    RunIfLocal(CallArgs<'a>),
+    RunIfKeysInGroup(CallArgs<'a>),
     /// [`Step::Peek`]: runs the wrapped read, and also returns a combined version of its keys, to detect changes.
-    Read(CallArgs<'a>),
-    /// [`Step::Stamp`]: returns only the combined version of the keys that the wrapped command reads.
-    ReadVersion(CallArgs<'a>),
-    /// [`Step::Age`]: runs the wrapped read, and also returns the log index of its keys' last possible change.
-    ReadAge(CallArgs<'a>),
-    /// [`Step::Past`]: reads many slots after earlier pipeline locks are released.
-    ReadAfter {
-        /// The nonces of the pipeline locks to wait for. Empty on the first try, and `None` if the argument is missing.
-        awaited_locks: Option<&'a [u8]>,
+    ReadWithKeyVersion(CallArgs<'a>),
+    /// [`Step::Stamp`]: instead of the wrapped read's reply, returns a hash of its keys' versions, to detect changes.
+    ReadKeyVersion(CallArgs<'a>),
+    /// [`Step::Age`]: runs the wrapped read, and also returns a log index after which its keys have not changed.
+    ReadWithLastChangeIndex(CallArgs<'a>),
+    /// [`Step::Past`]: a read of many slots that first waits for pipelines already running to release their locks.
+    ReadAfterLockRelease {
+        /// The IDs of the locks, held by client pipelines, that the read must wait for. Empty on the first try, and
+        /// `None` if the argument is missing.
+        awaited_pipeline_locks: Option<&'a [u8]>,
         /// The read command to run.
         call: CallArgs<'a>,
     },
     /// [`Step::Within`]: executes a command under a pipeline's lock.
     RunUnderLock {
         /// The nonce of the pipeline's lock. `None` if it is truncated, which the group rejects.
-        nonce: Option<u64>,
+        lock_id: Option<u64>,
         /// The command to run under the lock.
         call: CallArgs<'a>,
     },
-    /// [`Step::Release`]: releases the pipeline lock with this nonce.
-    UnlockPipeline(u64),
-    /// [`Step::Claim`]: locks the encoded keys for the pipeline with this nonce.
-    LockPipeline(u64, &'a [u8]),
-    /// [`Step::Try`] or [`Step::TryHolding`]: attempts to execute the transaction at its primary slot.
-    Try {
+    /// [`Step::Release`]: unlocks the keys that a pipeline locked to keep its order. The number is the lock's ID.
+    ReleasePipelineLock(u64),
+    /// [`Step::Claim`]: locks keys to keep a client's pipeline in order. Holds the lock's ID and the encoded keys.
+    AcquirePipelineLock(u64, &'a [u8]),
+    /// [`Step::Try`] or [`Step::TryHolding`]: tries to execute the transaction in the slot that decides its commit.
+    TryExecute {
         /// The ID and parameters of the transaction that this step belongs to.
         header: StepHeader,
-        /// Whether the primary slot locks its own keys if other slots still have to be prepared.
-        locks_primary: bool,
-        /// The prepare results of the other slots, each encoded as an argument.
-        votes: &'a [u8],
-        /// The encoded [`Keepers`](crate::Keepers): which slot represents each group. Empty if slots prepare one by one.
-        delegates: &'a [u8],
+        /// Whether the slot that decides the transaction (primary) locks its keys now, if other slots must prepare first.
+        locks_primary_slot_keys: bool,
+        /// The other slots' responses to their prepare requests in two-phase commit, each encoded like a command argument.
+        prepare_results: &'a [u8],
+        /// For each group, the slot that stores the prepare record for all of its slots, as encoded
+        /// [`Keepers`](crate::Keepers). Empty if each slot prepares separately.
+        delegate_slots: &'a [u8],
         /// The encoded command that the transaction executes.
         call: CallArgs<'a>,
     },
     /// [`Step::Hold`]: prepares the given requests, each encoded as an argument.
     PrepareCommands(StepHeader, &'a [u8], CoveredSlots),
     /// [`Step::Ask`]: reads keys for a trial run at the gateway.
-    TrialRead(StepHeader, &'a [u8], CoveredSlots),
-    /// [`Step::Prepare`]: locks and validates the keys that a transaction used when it ran on copies at the gateway.
+    ReadForTrialRun(StepHeader, &'a [u8], CoveredSlots),
+    /// [`Step::Prepare`]: locks a transaction's keys, and checks that they are unchanged since the gateway read them.
     Prepare(StepHeader, &'a [u8], CoveredSlots),
-    /// [`Step::Commit`]: validates and commits a trial run at the primary slot.
+    /// [`Step::Commit`]: the deciding (primary) slot validates and commits a transaction that ran at the gateway.
     Commit {
         /// The ID and parameters of the transaction that this step belongs to.
         header: StepHeader,
         /// The other slots that have writes, encoded.
-        written: &'a [u8],
-        /// The calls that the primary slot runs after its writes, each as an argument.
-        commit_calls: &'a [u8],
+        other_written_slots: &'a [u8],
+        /// The calls that the transaction's deciding (primary) slot runs after its writes, each length-prefixed.
+        calls_to_run_at_commit: &'a [u8],
         /// The reads to validate and the writes to apply at the primary slot, encoded as for `Prepare`.
         body: &'a [u8],
         /// The slots that the step locks.
-        extent: CoveredSlots,
+        slots_to_lock: CoveredSlots,
     },
     /// [`Step::Run`]: commits a prepared slot.
     CommitPrepared(Transaction),
@@ -146,41 +148,41 @@ pub struct StepHeader {
     /// The transaction's lock queue ticket and its proposed timestamp. `None` before cluster version 5.
     pub params: Option<StepParams>,
     /// Whether the request covers all of the transaction's slots in the group, as marked by the [`GROUPED`] prefix.
-    pub covers_group: bool,
+    pub covers_all_slots_in_group: bool,
 }
 
 /// The slots that a coordinator's request applies to, starting at the slot that it is sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CoveredSlots {
-    /// Only the slot that the request is sent to.
+    /// The request covers only the slot that it is sent to, not a range of slots.
     Slot,
     /// All slots from the one that receives the request up to the given slot, inclusive.
     Range(Slot),
-    /// A slot range with an invalid end. It is rejected only later, as `COMMIT` must check its fencing token first.
+    /// A slot range with an invalid end. Parsing accepts it, so that `COMMIT` checks its fencing token before failing.
     Malformed,
 }
 
 /// A decoded request to a group's lock table: the operation and its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockCall<'a> {
-    /// [`LockOp::Enqueue`]: queues commands under this ticket until the encoded keys are free.
-    QueueCommands(u64, &'a [u8]),
-    /// [`LockOp::QueueForLock`]: queues a request under this ticket to lock the encoded keys.
+    /// [`LockOp::QueueUntilUnlocked`]: joins the queue for locked keys. Holds the queue entry's ID and the encoded keys.
+    QueueUntilUnlocked(u64, &'a [u8]),
+    /// [`LockOp::QueueForLock`]: joins the queue for locks. Holds the queue entry's ID and the encoded keys.
     QueueForLock(u64, &'a [u8]),
-    /// [`LockOp::LeaveQueue`]: removes the lock queue entry with this ticket.
+    /// [`LockOp::LeaveQueue`]: stops waiting for locks. Holds the ID of the queue entry to remove.
     LeaveQueue(u64),
-    /// [`LockOp::Lock`]: locks the keys of pipelines, where they are free.
+    /// [`LockOp::Acquire`]: locks those keys of pipelined commands that nobody else has locked.
     Acquire {
         /// The lock's unique ID.
-        nonce: u64,
-        /// The ID of the pipelines' lock queue entry, if they have one.
-        queue_ticket: u64,
+        lock_id: u64,
+        /// The ID under which the requesting pipelines have been waiting in the lock queue, if they had to wait.
+        queue_entry_id: u64,
         /// The keys to lock, encoded.
         keys: &'a [u8],
         /// The subset of `keys` that more than one of the pipelined commands uses.
         repeated_keys: &'a [u8],
     },
-    /// [`LockOp::Watch`] for a blocking command: adds its client to the wait queues of its keys.
+    /// [`LockOp::Wait`] for a blocking command: adds its client to the wait queues of its keys.
     WaitForKeys {
         /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
@@ -189,9 +191,9 @@ pub enum LockCall<'a> {
         /// The milliseconds until the client's timeout.
         remaining_ms: u64,
         /// The blocking command, restricted to its keys in this group.
-        command: CallArgs<'a>,
+        call: CallArgs<'a>,
     },
-    /// Waits for the stored result of an idempotent (`ONCE`) command, which a duplicate of the command may complete.
+    /// Waits until an exactly-once (`ONCE`) command has a stored result, which a retry of the command may produce.
     WaitForOnceResult {
         /// The ID under which the blocked client is registered in the wait queues.
         id: &'a [u8],
@@ -209,7 +211,7 @@ pub enum LockCall<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// Decodes a call. `None` for an ordinary command, which costs only a look at its name.
+    /// Decodes an internal wrapper command. Returns `None` for an ordinary command, after checking only its name.
     #[inline]
     pub fn read(args: CallArgs<'a>) -> Option<Self> {
         Some(match args {
@@ -218,24 +220,28 @@ impl<'a> Envelope<'a> {
             [RUNS, firsts, call @ ..] if !call.is_empty() => Self::WholeKeyspace(firsts, call),
             [EACH, calls @ ..] => Self::MultiClientCalls(calls),
             [TRACK_READS_PREFIX, call @ ..] if !call.is_empty() => Self::TrackReads(call),
-            [SERVE_COMMAND, id, call @ ..] => Self::ServeWaiters(id, call),
+            [SERVE_WAITERS_COMMAND, id, call @ ..] => Self::ServeWaiters(id, call),
             [SOURCES, list, call @ ..] => Self::ScriptSources(list, call),
             [UNTOUCHED, call @ ..] if !call.is_empty() => Self::NoTouch(call),
             [b"ONCE", _, _, _, call @ ..] => Self::AtMostOnce(call),
-            [b"BLOCK", subcommand, id, call @ ..] => Self::BlockingWait { subcommand, id, call },
+            [b"BLOCK", subcommand, id, command @ ..] => {
+                Self::BlockingWait { subcommand, id, call: command }
+            }
             _ => return None,
         })
     }
 
     /// Returns the client's command inside this envelope, if the envelope is only a wrapper around one.
     pub const fn wrapped_call(&self) -> Option<CallArgs<'a>> {
-        use StepCall::{Read, ReadAge, RunIfLocal, RunUnderLock};
         match *self {
             Self::WholeKeyspace(_, call)
             | Self::TrackReads(call)
             | Self::AtMostOnce(call)
             | Self::TxnStep(
-                RunIfLocal(call) | Read(call) | ReadAge(call) | RunUnderLock { call, .. },
+                StepCall::RunIfKeysInGroup(call)
+                | StepCall::ReadWithKeyVersion(call)
+                | StepCall::ReadWithLastChangeIndex(call)
+                | StepCall::RunUnderLock { call, .. },
             ) => Some(call),
             _ => None,
         }
@@ -246,19 +252,26 @@ impl<'a> StepCall<'a> {
     /// Decodes the arguments of `CROSS`, the internal command that carries the steps of cross-group transactions.
     fn read(args: CallArgs<'a>) -> Self {
         let Some(step) = args.first().and_then(|name| Step::named(name)) else {
-            return Self::decode_group_step(args).unwrap_or(Self::Malformed(None));
+            return Self::read_group_step(args).unwrap_or(Self::Malformed(None));
         };
-        Self::read_step(step, &args[1..]).unwrap_or(Self::Malformed(Some(step)))
+        Self::read_step_args(step, &args[1..]).unwrap_or(Self::Malformed(Some(step)))
     }
 
-    fn decode_group_step(args: CallArgs<'a>) -> Option<Self> {
+    fn read_group_step(args: CallArgs<'a>) -> Option<Self> {
         let [GROUPED, name, header, rest @ ..] = args else { return None };
-        let (step, header) =
-            (Step::named(name)?, StepHeader { covers_group: true, ..StepHeader::read(header)? });
+        let step = Step::named(name)?;
+        let header = StepHeader { covers_all_slots_in_group: true, ..StepHeader::read(header)? };
         match (step, rest) {
-            (Step::Try | Step::TryHolding, [votes, delegates, call @ ..]) if !call.is_empty() => {
-                let locks_primary = step == Step::TryHolding;
-                Some(Self::Try { header, locks_primary, votes, delegates, call })
+            (Step::Try | Step::TryHolding, [prepare_results, delegate_slots, call @ ..])
+                if !call.is_empty() =>
+            {
+                Some(Self::TryExecute {
+                    header,
+                    locks_primary_slot_keys: step == Step::TryHolding,
+                    prepare_results,
+                    delegate_slots,
+                    call,
+                })
             }
             (Step::Hold | Step::Prepare, [_]) | (Step::Commit, [_, _, _]) => {
                 Self::read_transaction_step(step, header, rest)
@@ -267,10 +280,10 @@ impl<'a> StepCall<'a> {
         }
     }
 
-    /// Returns the transaction header of a step that may lock keys.
+    /// Returns the transaction's ID and parameters, if this is a request that may lock keys (try, prepare or commit).
     pub const fn header(&self) -> Option<&StepHeader> {
         match self {
-            Self::Try { header, .. }
+            Self::TryExecute { header, .. }
             | Self::PrepareCommands(header, ..)
             | Self::Prepare(header, ..)
             | Self::Commit { header, .. } => Some(header),
@@ -278,40 +291,54 @@ impl<'a> StepCall<'a> {
         }
     }
 
-    fn read_step(step: Step, args: CallArgs<'a>) -> Option<Self> {
+    fn read_step_args(step: Step, args: CallArgs<'a>) -> Option<Self> {
         let (&first, rest) = args.split_first()?;
         Some(match (step, rest) {
-            (Step::Local, _) => Self::RunIfLocal(args),
-            (Step::Peek, _) => Self::Read(args),
-            (Step::Stamp, _) => Self::ReadVersion(args),
-            (Step::Age, _) => Self::ReadAge(args),
-            (Step::Past, []) => Self::ReadAfter { awaited_locks: None, call: args },
-            (Step::Past, call) => Self::ReadAfter { awaited_locks: Some(first), call },
-            (Step::Within, call @ [_, ..]) => Self::RunUnderLock { nonce: to_u64(first), call },
-            (Step::Release, []) => Self::UnlockPipeline(to_u64(first)?),
-            (Step::Claim, [keys]) => Self::LockPipeline(to_u64(first)?, keys),
+            (Step::Local, _) => Self::RunIfKeysInGroup(args),
+            (Step::Peek, _) => Self::ReadWithKeyVersion(args),
+            (Step::Stamp, _) => Self::ReadKeyVersion(args),
+            (Step::Age, _) => Self::ReadWithLastChangeIndex(args),
+            (Step::Past, []) => {
+                Self::ReadAfterLockRelease { awaited_pipeline_locks: None, call: args }
+            }
+            (Step::Past, call) => {
+                Self::ReadAfterLockRelease { awaited_pipeline_locks: Some(first), call }
+            }
+            (Step::Within, call @ [_, ..]) => Self::RunUnderLock { lock_id: to_u64(first), call },
+            (Step::Release, []) => Self::ReleasePipelineLock(to_u64(first)?),
+            (Step::Claim, [keys]) => Self::AcquirePipelineLock(to_u64(first)?, keys),
             _ => Self::read_transaction_step(step, StepHeader::read(first)?, rest)?,
         })
     }
 
     fn read_transaction_step(step: Step, header: StepHeader, args: CallArgs<'a>) -> Option<Self> {
         Some(match (step, args) {
-            (Step::Try | Step::TryHolding, [votes, call @ ..]) if !call.is_empty() => {
-                let locks_primary = step == Step::TryHolding;
-                Self::Try { header, locks_primary, votes, delegates: &[], call }
+            (Step::Try | Step::TryHolding, [prepare_results, call @ ..]) if !call.is_empty() => {
+                Self::TryExecute {
+                    header,
+                    locks_primary_slot_keys: step == Step::TryHolding,
+                    prepare_results,
+                    delegate_slots: &[],
+                    call,
+                }
             }
             (Step::Hold, [requests, last @ ..]) if last.len() <= 1 => {
                 Self::PrepareCommands(header, requests, CoveredSlots::read(last))
             }
             (Step::Ask, [body, last @ ..]) => {
-                Self::TrialRead(header, body, CoveredSlots::read(last))
+                Self::ReadForTrialRun(header, body, CoveredSlots::read(last))
             }
             (Step::Prepare, [body, last @ ..]) => {
                 Self::Prepare(header, body, CoveredSlots::read(last))
             }
-            (Step::Commit, [written, commit_calls, body, last @ ..]) => {
-                let extent = CoveredSlots::read(last);
-                Self::Commit { header, written, commit_calls, body, extent }
+            (Step::Commit, [other_written_slots, calls_to_run_at_commit, body, last @ ..]) => {
+                Self::Commit {
+                    header,
+                    other_written_slots,
+                    calls_to_run_at_commit,
+                    body,
+                    slots_to_lock: CoveredSlots::read(last),
+                }
             }
             (Step::Run, []) => Self::CommitPrepared(header.transaction),
             (Step::Drop, []) => Self::Abort(header.transaction),
@@ -325,7 +352,8 @@ impl<'a> StepCall<'a> {
 impl StepHeader {
     fn read(mut bytes: &[u8]) -> Option<Self> {
         let transaction = Transaction::take(&mut bytes)?;
-        Some(Self { transaction, params: StepParams::decode(&mut bytes), covers_group: false })
+        let params = StepParams::read(&mut bytes);
+        Some(Self { transaction, params, covers_all_slots_in_group: false })
     }
 }
 
@@ -342,35 +370,37 @@ impl<'a> LockCall<'a> {
     /// Decodes the arguments of `LOCKS`, the internal command that carries requests to a group's lock table.
     fn read(args: CallArgs<'a>) -> Self {
         let verb = args.first().and_then(|name| LockOp::parse(name));
-        verb.and_then(|verb| Self::decode_operation(verb, &args[1..]))
+        verb.and_then(|verb| Self::read_operation(verb, &args[1..]))
             .unwrap_or(Self::Malformed(verb))
     }
 
-    fn decode_operation(verb: LockOp, args: CallArgs<'a>) -> Option<Self> {
+    fn read_operation(verb: LockOp, args: CallArgs<'a>) -> Option<Self> {
         Some(match (verb, args) {
-            (LockOp::Enqueue, [ticket, keys]) => Self::QueueCommands(to_u64(ticket)?, keys),
+            (LockOp::QueueUntilUnlocked, [ticket, keys]) => {
+                Self::QueueUntilUnlocked(to_u64(ticket)?, keys)
+            }
             (LockOp::QueueForLock, [ticket, keys]) => Self::QueueForLock(to_u64(ticket)?, keys),
             (LockOp::LeaveQueue, [ticket]) => Self::LeaveQueue(to_u64(ticket)?),
-            (LockOp::Lock, [nonce, ticket, keys, repeated_keys]) => {
-                let (nonce, queue_ticket) = (to_u64(nonce)?, to_u64(ticket)?);
-                Self::Acquire { nonce, queue_ticket, keys, repeated_keys }
+            (LockOp::Acquire, [lock_id, ticket, keys, repeated_keys]) => {
+                let (lock_id, queue_entry_id) = (to_u64(lock_id)?, to_u64(ticket)?);
+                Self::Acquire { lock_id, queue_entry_id, keys, repeated_keys }
             }
-            (LockOp::Watch, [id, _, left_ms, b"ONCE", token, sequence]) => {
+            (LockOp::Wait, [id, _, left_ms, b"ONCE", token, sequence]) => {
                 Self::WaitForOnceResult { id, remaining_ms: to_u64(left_ms)?, token, sequence }
             }
-            (LockOp::Watch, [id, since, left_ms, command @ ..]) if !command.is_empty() => {
+            (LockOp::Wait, [id, since, left_ms, call @ ..]) if !call.is_empty() => {
                 let (waiting_since, remaining_ms) = (to_u64(since)?, to_u64(left_ms)?);
-                Self::WaitForKeys { id, waiting_since, remaining_ms, command }
+                Self::WaitForKeys { id, waiting_since, remaining_ms, call }
             }
-            (LockOp::Unwatch, [id]) => Self::CancelWait(id),
+            (LockOp::CancelWait, [id]) => Self::CancelWait(id),
             _ => return None,
         })
     }
 }
 
 /// Parses only the request type and transaction ID of a coordinator's request, without splitting its arguments.
-pub fn transaction_step(call: &[u8]) -> Option<(Step, Transaction)> {
-    let (step, mut rest) = Step::split(call)?;
+pub fn peek_step_and_transaction(call: &[u8]) -> Option<(Step, Transaction)> {
+    let (step, mut rest) = Step::parse_step_prefix(call)?;
     Some((step, Transaction::take(&mut take_argument(&mut rest)?)?))
 }
 
@@ -382,21 +412,21 @@ pub fn split_locked_call(call: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_le_bytes(*nonce), rest))
 }
 
-/// Returns the read inside a `CROSS AGE` request, which also asks for the log index of its keys' last possible change.
+/// Strips the `CROSS AGE` prefix, with which a read also asks at which log index its keys may last have changed.
 #[inline]
-pub fn strip_age_prefix(call: &[u8]) -> Option<&[u8]> {
+pub fn strip_cross_age_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x03\0\0\0AGE")
 }
 
 /// Returns the command inside a `CROSS LOCAL` request, which runs it only if one group has all its keys.
 #[inline]
-pub fn strip_local_prefix(call: &[u8]) -> Option<&[u8]> {
+pub fn strip_cross_local_prefix(call: &[u8]) -> Option<&[u8]> {
     call.strip_prefix(b"\x05\0\0\0CROSS\x05\0\0\0LOCAL")
 }
 
 /// Whether an encoded call is a read that [needs no proof](StepParams::allows_stale_read) that its replica is up to date.
 pub fn allows_stale_read(call: &[u8]) -> bool {
-    let Some((Step::Ask, mut rest)) = Step::split(call) else { return false };
+    let Some((Step::Ask, mut rest)) = Step::parse_step_prefix(call) else { return false };
     let params = take_argument(&mut rest).and_then(StepHeader::read).and_then(|it| it.params);
     params.is_some_and(|it| it.allows_stale_read)
 }
@@ -407,7 +437,7 @@ pub const fn waiter_id<'a>(args: &[&'a [u8]]) -> Option<&'a [u8]> {
 }
 
 /// Strips the at-most-once (`ONCE`) wrapper from a command's arguments, if they have one.
-pub fn strip_once_envelope(args: CallArgs<'_>) -> CallArgs<'_> {
+pub fn strip_at_most_once_envelope(args: CallArgs<'_>) -> CallArgs<'_> {
     if let Some(Envelope::AtMostOnce(call)) = Envelope::read(args) { call } else { args }
 }
 

@@ -9,57 +9,59 @@ use sunstar_base::Slot;
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// Maps each slot of a transaction to the slot that represents its group. The primary slot represents its own.
+/// Maps each slot of a transaction to the one slot of the same group that stores that group's prepare record. In the
+/// group of the slot that decides the transaction (the primary), this is the primary itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keepers {
     primary_slot: Slot,
-    /// Sorted pairs of a slot and the slot that represents its group.
-    by_slot: Vec<[Slot; 2]>,
-    /// The slot that represents each group in the transaction, by group number. Only the coordinator fills this in.
-    groups: BTreeMap<u32, Slot>,
+    /// Sorted `[slot, delegate]` pairs. The delegate is the slot that stores the transaction's locks for its group.
+    delegate_by_slot: Vec<[Slot; 2]>,
+    /// For each group number, the one slot that acts for all of the transaction's slots there. Coordinator only.
+    delegate_by_group: BTreeMap<u32, Slot>,
 }
 
 impl Keepers {
-    /// The most slots of a transaction that prepares per group. Larger ones prepare per slot, to keep each step short.
-    pub(crate) const SLOTS_MAX: usize = 2_048;
+    /// Up to this many slots, a transaction sends one prepare per group. Beyond, one per slot keeps each one short.
+    pub(crate) const SLOTS_PER_TXN_MAX: usize = 2_048;
 
     /// Creates a mapping that contains only `primary_slot`, which belongs to `group`.
     pub fn new(primary_slot: Slot, group: u32) -> Self {
-        let groups = BTreeMap::from([(group, primary_slot)]);
-        Self { primary_slot, by_slot: vec![[primary_slot; 2]], groups }
+        let delegate_by_group = BTreeMap::from([(group, primary_slot)]);
+        Self { primary_slot, delegate_by_slot: vec![[primary_slot; 2]], delegate_by_group }
     }
 
-    /// Adds a slot of `group`, and returns the slot that represents it in the transaction. That choice never changes,
-    /// because the representative may already hold the slot's locks.
+    /// Adds a slot of `group`, and returns its delegate: the slot that stores the transaction's locks for that group. A
+    /// slot's delegate never changes, because it may already hold locks for the slot.
     pub fn add(&mut self, slot: Slot, group: u32) -> Slot {
-        match self.by_slot.binary_search_by_key(&slot, |it| it[0]) {
-            Ok(at) => self.by_slot[at][1],
+        match self.delegate_by_slot.binary_search_by_key(&slot, |it| it[0]) {
+            Ok(at) => self.delegate_by_slot[at][1],
             Err(at) => {
-                let delegate = *self.groups.entry(group).or_insert(slot);
-                self.by_slot.insert(at, [slot, delegate]);
+                let delegate = *self.delegate_by_group.entry(group).or_insert(slot);
+                self.delegate_by_slot.insert(at, [slot, delegate]);
                 delegate
             }
         }
     }
 
-    /// Returns the transaction's primary slot.
+    /// Returns the transaction's primary slot: the one whose Raft log decides whether it commits.
     pub const fn primary(&self) -> Slot {
         self.primary_slot
     }
 
-    /// Returns the slot that represents the group of `slot`, or `None` if `slot` is not part of the transaction.
+    /// Returns the slot that gets the transaction's requests for the whole group of `slot`; `None` if `slot` is unused.
     pub fn delegate_of(&self, slot: Slot) -> Option<Slot> {
-        self.by_slot.binary_search_by_key(&slot, |it| it[0]).ok().map(|at| self.by_slot[at][1])
+        let at = self.delegate_by_slot.binary_search_by_key(&slot, |it| it[0]).ok()?;
+        Some(self.delegate_by_slot[at][1])
     }
 
-    /// Returns, in ascending order, the slots for which `chosen` accepts the slot that represents their group.
+    /// Returns the transaction's slots in the chosen groups, ascending. `chosen` gets each group's delegate slot.
     pub fn represented_slots(&self, chosen: impl Fn(Slot) -> bool) -> Vec<Slot> {
-        self.by_slot.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
+        self.delegate_by_slot.iter().filter(|it| chosen(it[1])).map(|it| it[0]).collect()
     }
 
-    /// Encodes each slot together with the slot that represents its group in the transaction.
+    /// Encodes pairs of slots: each slot of the transaction, and the slot that stores the locks for its Raft group.
     pub fn to_bytes(&self) -> Vec<u8> {
-        bytes_of(self.by_slot.as_flattened())
+        bytes_of(self.delegate_by_slot.as_flattened())
     }
 
     /// Decodes the mapping that [`Self::to_bytes`] encoded. Returns `None` unless the slots are in ascending order.
@@ -67,7 +69,8 @@ impl Keepers {
         let all = slots_of(bytes)?;
         let (slots, []) = all.as_chunks() else { return None };
         let ascends = slots.is_sorted_by(|a: &[Slot; 2], b| a[0] < b[0]);
-        ascends.then(|| Self { primary_slot, by_slot: slots.to_vec(), groups: BTreeMap::new() })
+        let delegate_by_slot = ascends.then(|| slots.to_vec())?;
+        Some(Self { primary_slot, delegate_by_slot, delegate_by_group: BTreeMap::new() })
     }
 }
 

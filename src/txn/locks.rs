@@ -6,45 +6,45 @@ use sunstar_base::call::call_of;
 pub const LOCKS_COMMAND: &[u8] = b"LOCKS";
 
 /// The reply to a client that has reached the front of the lock queue.
-pub const FREE: &[u8] = b"+FREE\r\n";
+pub const LOCK_AVAILABLE_REPLY: &[u8] = b"+FREE\r\n";
 
 /// The prefix of the reply to a client that has to wait.
-pub const WAITING_PREFIX: &[u8] = b"+WAITING ";
+pub const WAIT_REPLY_PREFIX: &[u8] = b"+WAITING ";
 
-/// The prefix of the wait reply if the lock has outlived its lease, so that it may not be released soon.
-pub const LEASE_OVERDUE_PREFIX: &[u8] = b"+WAITING overdue ";
+/// The prefix of the reply that tells a client to wait for a lock whose lease has expired, which may take long.
+pub const OVERDUE_LOCK_REPLY_PREFIX: &[u8] = b"+WAITING overdue ";
 
-/// The prefix of the reply to [`LockOp::Lock`]. The keys that could not be locked follow.
-pub const ACQUIRED_PREFIX: &[u8] = &[17];
+/// The prefix of the reply to [`LockOp::Acquire`]. The keys that could not be locked follow.
+pub const LOCK_REPLY_PREFIX: &[u8] = &[17];
 
-/// The reply prefix telling a blocked client ([`LockOp::Watch`]) that a key is ready and reserved for it. The key's
+/// The reply prefix telling a blocked client ([`LockOp::Wait`]) that a key is ready and reserved for it. The key's
 /// position follows, in decimal.
-pub const KEY_READY_PREFIX: &[u8] = b"+READY ";
+pub const KEY_READY_REPLY_PREFIX: &[u8] = b"+READY ";
 
 /// An operation on a group's lock table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockOp {
     /// Creates or renews a queue entry for commands that hit a lock.
-    Enqueue,
+    QueueUntilUnlocked,
     /// Creates or renews a queue entry for a transaction or pipeline that wants to lock the keys.
     QueueForLock,
     /// Removes a lock queue entry.
     LeaveQueue,
     /// Locks those of a pipelined batch's keys that are not already locked.
-    Lock,
+    Acquire,
     /// Adds a blocked client to the wait queues of its keys, or renews its entries.
-    Watch,
+    Wait,
     /// Removes a blocked client from its wait queues, and releases the keys reserved for it.
-    Unwatch,
+    CancelWait,
 }
 
 const OP_NAMES: [(LockOp, &[u8]); 6] = [
-    (LockOp::Enqueue, b"QUEUE"),
+    (LockOp::QueueUntilUnlocked, b"QUEUE"),
     (LockOp::QueueForLock, b"AWAIT"),
     (LockOp::LeaveQueue, b"LEAVE"),
-    (LockOp::Lock, b"TAKE"),
-    (LockOp::Watch, b"WATCH"),
-    (LockOp::Unwatch, b"UNWATCH"),
+    (LockOp::Acquire, b"TAKE"),
+    (LockOp::Wait, b"WATCH"),
+    (LockOp::CancelWait, b"UNWATCH"),
 ];
 
 impl LockOp {
@@ -80,19 +80,19 @@ impl WaitNotice {
     /// Parses a `+WAITING` reply. Returns `None` for any other reply.
     #[inline]
     pub fn read(reply: &[u8]) -> Option<Self> {
-        let fields = reply.strip_prefix(WAITING_PREFIX)?;
+        let fields = reply.strip_prefix(WAIT_REPLY_PREFIX)?;
         let fields =
-            str::from_utf8(reply.strip_prefix(LEASE_OVERDUE_PREFIX).unwrap_or(fields)).ok()?;
+            str::from_utf8(reply.strip_prefix(OVERDUE_LOCK_REPLY_PREFIX).unwrap_or(fields)).ok()?;
         let (token, pause_ms) = fields.trim_end().split_once(' ')?;
         Some(Self { token: token.parse().ok()?, pause_ms: pause_ms.parse().ok()? })
     }
 
     /// Encodes the `+WAITING` reply to a queued client: its wake-up token, and how soon it must renew its wait.
     pub fn encode(self) -> Vec<u8> {
-        self.encode_with_prefix(WAITING_PREFIX)
+        self.encode_with_prefix(WAIT_REPLY_PREFIX)
     }
 
-    /// Encodes the wait reply with the prefix `head`, which is `WAITING_PREFIX` or [`LEASE_OVERDUE_PREFIX`].
+    /// Encodes the reply that tells a client to wait for a lock. `head`: `WAIT_REPLY_PREFIX` or [`OVERDUE_LOCK_REPLY_PREFIX`].
     pub fn encode_with_prefix(self, head: &[u8]) -> Vec<u8> {
         [head, format!("{} {}\r\n", self.token, self.pause_ms).as_bytes()].concat()
     }

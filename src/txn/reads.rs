@@ -2,8 +2,8 @@
 
 use sunstar_base::call::{arguments_of, push_argument};
 
-/// The prefix that makes a command report the keys that its scripts read, for client-side caching. It applies in a
-/// `LOCAL` step and in a trial run at the gateway.
+/// The prefix that makes a command report the keys that its scripts read, for client-side caching. It works when one
+/// group runs the whole command (`LOCAL`), and when the gateway runs it on copies of its keys.
 pub const TRACK_READS_PREFIX: &[u8] = b"READS";
 
 /// The approximate size limit of the reported keys. Beyond it, the client must drop its whole cache.
@@ -32,7 +32,7 @@ impl ReadKeys {
     }
 
     /// Splits a group's response into the command's reply and the appended list of keys that its scripts read.
-    pub fn split_reply(answer: &[u8]) -> Option<(&[u8], TrackedKeys<'_>)> {
+    pub fn split_reply_and_read_keys(answer: &[u8]) -> Option<(&[u8], TrackedKeys<'_>)> {
         let (rest, length) = answer.split_last_chunk()?;
         let (reply, keys) =
             rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?);

@@ -10,42 +10,43 @@
 
 use sunstar_base::Slot;
 
-/// A slot's prepare result if its keys have changed since the gateway read them. Otherwise the result is empty.
+/// A slot's response to a prepare if its keys have changed since the gateway read them. Success is an empty result.
 pub const KEYS_CHANGED: &[u8] = &[1];
 
 /// The encoded requests that a transaction coordinator sends to slots, or their responses, each with its slot.
-pub type SlotPayloads = Vec<(Slot, Vec<u8>)>;
+pub type MessagesBySlot = Vec<(Slot, Vec<u8>)>;
 
-/// The next action that a transaction's trial run at the gateway needs from the coordinator.
+/// What the coordinator must do next for a transaction that the gateway is running tentatively on key copies.
 #[derive(Debug)]
 pub enum Cue {
-    /// Read keys with these `ASK` requests. The results may be stale, because the transaction validates them later.
-    Ask(SlotPayloads),
-    /// Send these `ASK` requests, as up-to-date reads, to check that a read-only transaction's keys are unchanged.
-    Validate(SlotPayloads),
-    /// Store this chunk of a large value in the given slot, with a `PREPARE` step.
+    /// Asks the coordinator to send these reads (`ASK`). Stale results are safe, because they are validated later.
+    Ask(MessagesBySlot),
+    /// Send these queries (`ASK`) as linearizable reads, to check that a read-only transaction's keys are unchanged.
+    Validate(MessagesBySlot),
+    /// Asks the coordinator to upload this chunk of a large value to the slot, in a `PREPARE` request.
     Stage(Slot, Vec<u8>),
     /// Lock all slots, then rerun the transaction at the gateway from the start.
     Ranges,
-    /// Yield to the event loop, then resume the trial run.
+    /// Yield to the event loop, then continue running the transaction at the gateway.
     Pause,
-    /// Commit the writes that the transaction made on the gateway's key copies. It runs again only if a key changed.
+    /// Commit the writes that the gateway got by running the transaction on copies of its keys. The transaction runs
+    /// again only if one of the real keys has changed.
     Commit(CommitPlan),
     /// The trial run was read-only and has its reply, so there is nothing to commit.
     Done,
 }
 
-/// The reads to validate and the writes to commit after a trial run at the gateway.
+/// The result of running a transaction on copies of its keys: the reads to validate and the writes to commit.
 #[derive(Debug)]
 pub struct CommitPlan {
-    /// The encoded reads and writes that each slot receives in its `PREPARE` request. Written slots come first.
-    pub payloads: SlotPayloads,
-    /// The slots that the trial run wrote.
+    /// Each slot's `PREPARE` body: the reads to validate and the writes to make. Slots with writes come first.
+    pub payloads: MessagesBySlot,
+    /// The slots whose keys the transaction wrote when it ran on the gateway's copies.
     pub writers: Vec<Slot>,
-    /// The calls that the primary slot runs at commit, whichever slot is chosen as primary.
-    pub commit_calls: Vec<u8>,
+    /// The commands to run at commit in the slot whose log decides the transaction, whichever slot that will be.
+    pub calls_to_run_at_commit: Vec<u8>,
     /// The timestamp at which the trial run executed, in Unix milliseconds.
     pub timestamp: u64,
-    /// Whether a key changed during the trial run. If so, the slots are only locked for a rerun, and nothing commits.
-    pub is_stale: bool,
+    /// Whether a key changed after the transaction read it. If so, this attempt only takes locks for a rerun.
+    pub has_stale_reads: bool,
 }

@@ -6,15 +6,15 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use crate::encoding::{bytes_of, slots_of};
 
-/// The slot count of the first new lock range, when a range is split at a slot that another group owns.
-const LOOKAHEAD_SLOTS_MIN: u16 = 16;
+/// When a range of slots to lock is split at a slot that has migrated, the next split is this many slots further on.
+const SPLIT_RANGE_SLOTS_MIN: u16 = 16;
 
 /// The first slot of each range. Slot 0 is always among them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotRanges(BTreeSet<Slot>);
 
 impl SlotRanges {
-    /// Ranges that begin at these slots. `primary` gets a range to itself.
+    /// Splits all slots into ranges that begin at `firsts`. The commit-deciding slot, `primary`, gets its own range.
     pub fn new(firsts: impl IntoIterator<Item = Slot>, primary: Slot) -> Self {
         let required = [Some(Slot::default()), Some(primary), Slot::new(primary.number() + 1)];
         Self(firsts.into_iter().chain(required.into_iter().flatten()).collect())
@@ -46,11 +46,11 @@ impl SlotRanges {
         Slot::new(next.map_or(SLOT_COUNT, |next| next.number()) - 1).expect("below the count")
     }
 
-    /// Splits the range at `slot` and at growing distances after it. Slots migrate in order and locked ranges cannot
-    /// migrate, so the extra ranges keep the transaction from chasing a migration to its end.
+    /// Splits the range at `slot` and at growing distances after it. Slots migrate in ascending order, so with a single
+    /// split each retry could find the next slot gone. The extra ranges get locked ahead of the migration and stop it.
     pub fn cut(&mut self, slot: Slot) {
         let last = self.last_of(slot);
-        let distances = std::iter::successors(Some(LOOKAHEAD_SLOTS_MIN), |it| it.checked_mul(4));
+        let distances = std::iter::successors(Some(SPLIT_RANGE_SLOTS_MIN), |it| it.checked_mul(4));
         let ahead = distances.map_while(|distance| Slot::new(slot.number() + distance));
         self.0.extend(ahead.filter(|&first| first <= last).chain([slot]));
     }
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_primary_is_a_range_of_its_own_and_a_cut_changes_only_one_range() {
+    fn the_primary_slot_has_its_own_range_and_a_split_affects_one_range() {
         let mut ranges = SlotRanges::new([slot(200)], slot(7));
         assert_eq!(range_bounds(&ranges), [(0, 6), (7, 7), (8, 199), (200, 16_383)]);
         assert_eq!(ranges.first_of(slot(199)), slot(8));

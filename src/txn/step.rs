@@ -11,23 +11,23 @@ use crate::transaction::Transaction;
 /// The command name of every cross-group transaction step.
 pub const CROSS: &[u8] = b"CROSS";
 
-/// The prefix of a call that may use the whole keyspace. The next argument lists each locked range's first slot.
+/// The wrapper for a command that may use any key. Its first argument lists where each locked slot range starts.
 pub const RUNS: &[u8] = b"RUNS";
 
-/// The prefix of a list of calls, one per argument, that share a transaction. Their replies form an array.
+/// The prefix that runs several commands, one per argument, in one transaction. Their replies form an array.
 pub const EACH: &[u8] = b"EACH";
 
 /// The prefix of a step that covers all of a transaction's slots in one group.
 pub const GROUPED: &[u8] = b"GROUPED";
 
-/// The wire name of [`Step::Within`], which executes a call under a pipeline's lock.
+/// The wire name of [`Step::Within`], which runs a pipelined command on keys that its pipeline has already locked.
 pub const WITHIN: &[u8] = b"IN";
 
 /// The most keys that a pipeline may lock with one `CLAIM`, the lock request of cluster version 4.
 pub const CLAIMED_MAX: usize = 4_096;
 
 /// The length-prefixed name of `CROSS`, the internal command that carries every transaction step.
-const CROSS_PREFIX: &[u8] = b"\x05\0\0\0CROSS";
+const ENCODED_CROSS_PREFIX: &[u8] = b"\x05\0\0\0CROSS";
 
 /// A request from a transaction coordinator to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +36,12 @@ pub enum Step {
     Local,
     /// Runs a read, and returns its reply with a combined version of its keys, by which later changes are detected.
     Peek,
-    /// Returns only the combined version of a read's keys, as `Peek` would, without the read's reply.
+    /// Returns one combined version of a read's keys, but no data, to check whether they changed since a `Peek`.
     Stamp,
-    /// Executes the transaction at its primary slot, if attached prepare results hold all it needs from other slots.
+    /// Runs the transaction in the slot that decides its commit. Succeeds only if the request carries every reply that
+    /// the transaction needs from other slots.
     Try,
-    /// Like `Try`, but also locks the primary slot's keys if other slots still have to be prepared.
+    /// Like `Try`, but if other slots must be prepared first, the deciding slot locks its own keys meanwhile.
     TryHolding,
     /// Prepare: locks the keys of some requests in a slot, and returns the replies that they will get.
     Hold,
@@ -60,13 +61,14 @@ pub enum Step {
     Release,
     /// Runs a read, and also returns the index of the last log entry that may have changed its keys.
     Age,
-    /// Retries a multi-slot read once pipelines have released the locks that blocked its first attempt.
+    /// Retries a multi-slot read that found keys locked by clients' pipelines, once those locks are released.
     Past,
-    /// Reads for a trial run at the gateway: describes keys, and executes commands on scratch copies of them.
+    /// A read for a gateway that is executing a cross-group transaction before committing it. Returns the state of
+    /// keys, and runs commands on temporary copies of them.
     Ask,
-    /// Locks the keys of a trial run at the gateway, and reports whether they changed after the run read them.
+    /// Locks the keys that a gateway used to run a transaction tentatively, and reports whether they have changed since.
     Prepare,
-    /// Like `Prepare` at the primary slot, but executes the writes and so decides the transaction.
+    /// Sent instead of `Prepare` to the slot that decides the transaction: executes the writes, and so commits it.
     Commit,
 }
 
@@ -100,7 +102,7 @@ impl Step {
     /// Encodes the start of a request to a slot: the internal command name `CROSS` and this step's name.
     pub fn head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(160);
-        call.extend_from_slice(CROSS_PREFIX);
+        call.extend_from_slice(ENCODED_CROSS_PREFIX);
         push_argument(&mut call, STEP_NAMES[self as usize].1);
         call
     }
@@ -112,21 +114,21 @@ impl Step {
         call
     }
 
-    /// Encodes a request to a slot up to its payload: the command and step names, `transaction` and `params`.
+    /// Encodes the header of this step's request: `CROSS`, the step's name, `transaction` and `params`.
     pub fn on_terms(self, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
         append_header(self.head(), transaction, params)
     }
 
-    /// Encodes the start of this step's per-group call: `CROSS`, [`GROUPED`] and the step's name.
+    /// Encodes the prefix of a request that runs this step on a whole group: `CROSS`, [`GROUPED`], the step's name.
     pub fn grouped_head(self) -> Vec<u8> {
         let mut call = Vec::with_capacity(256);
-        call.extend_from_slice(CROSS_PREFIX);
+        call.extend_from_slice(ENCODED_CROSS_PREFIX);
         push_argument(&mut call, GROUPED);
         push_argument(&mut call, STEP_NAMES[self as usize].1);
         call
     }
 
-    /// Encodes a request header like [`Self::on_terms`], but for all of the transaction's slots in one group.
+    /// Like [`Self::on_terms`], but the encoded request header addresses a whole group instead of a single slot.
     pub fn grouped(self, transaction: &Transaction, params: &StepParams) -> Vec<u8> {
         append_header(self.grouped_head(), transaction, params)
     }
@@ -138,20 +140,20 @@ impl Step {
         call
     }
 
-    /// Returns whether a call may overtake commands that wait for a lock in its slot, as lock-releasing steps must.
+    /// Returns whether a request may overtake commands that wait for a lock. One that releases locks has to.
     pub fn passes_holds(call: &[u8]) -> bool {
         let call = sources::split(call).map_or(call, |(_, rest)| rest);
         if take_argument(&mut &*call) == Some(LOCKS_COMMAND) {
             return true;
         }
-        Self::split(call).is_some_and(|(step, _)| {
+        Self::parse_step_prefix(call).is_some_and(|(step, _)| {
             !matches!(step, Self::Local | Self::Peek | Self::Stamp | Self::Age | Self::Past)
         })
     }
 
     /// Splits a coordinator's encoded request into its step type and the bytes after the step's name.
-    pub(crate) fn split(call: &[u8]) -> Option<(Self, &[u8])> {
-        let mut rest = call.strip_prefix(CROSS_PREFIX)?;
+    pub(crate) fn parse_step_prefix(call: &[u8]) -> Option<(Self, &[u8])> {
+        let mut rest = call.strip_prefix(ENCODED_CROSS_PREFIX)?;
         let first = take_argument(&mut rest)?;
         let name = if first == GROUPED { take_argument(&mut rest)? } else { first };
         Some((Self::named(name)?, rest))

@@ -1,4 +1,4 @@
-//! The unfinished transactions that a halted group reports when groups are reconciled after a lost majority (`schema/across.md`).
+//! Records of unfinished transactions, which groups report during recovery from a lost quorum (`schema/across.md`).
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
@@ -7,24 +7,24 @@ use crate::encoding::{bytes_of, slots_of, take_slot};
 use crate::transaction::Transaction;
 
 /// The size limit of a group's report of unfinished transactions, which must fit in one message.
-const BYTES_MAX: usize = 2 << 20;
+const TRACES_BYTES_MAX: usize = 2 << 20;
 
-/// The size above which a report of unfinished transactions omits their commands, so that every slot still fits.
-const DESCRIBED_MAX: usize = 512 << 10;
+/// Past this many bytes, a report of unfinished transactions omits their commands, to leave space for their slots.
+const DETAILED_TRACES_BYTES_MAX: usize = 512 << 10;
 
 /// A record of an unfinished transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trace {
     /// The transaction is prepared in one slot, or in the range from `first` to `last`.
     Hold {
-        /// The first prepared slot, which stores the transaction's prepare record.
+        /// The first slot of the range that the transaction has locked. This slot stores its prepared writes.
         first: Slot,
         /// The last slot of the range, or `first` if only one slot is prepared.
         last: Slot,
         /// A human-readable description of the prepared commands and their keys, for the operator.
         writes: String,
     },
-    /// The transaction has committed at its primary slot, and these slots must execute their writes.
+    /// The two-phase commit was decided as committed, so these slots must apply their prepared writes.
     Decision(Vec<Slot>),
 }
 
@@ -34,12 +34,13 @@ pub fn encode(traces: impl Iterator<Item = (Transaction, Trace)>) -> Vec<u8> {
     for (transaction, trace) in traces {
         let rest = match trace {
             Trace::Hold { first, last, writes } => {
-                let writes = if all.len() < DESCRIBED_MAX { writes.as_bytes() } else { &[] };
+                let writes =
+                    if all.len() < DETAILED_TRACES_BYTES_MAX { writes.as_bytes() } else { &[] };
                 [b"#", &bytes_of(&[first, last])[..], writes].concat()
             }
             Trace::Decision(slots) => [b"^", &bytes_of(&slots)[..]].concat(),
         };
-        if all.len() + size_of::<u32>() + Transaction::BYTES + rest.len() <= BYTES_MAX {
+        if all.len() + size_of::<u32>() + Transaction::BYTES + rest.len() <= TRACES_BYTES_MAX {
             push_argument(&mut all, &[&transaction.to_bytes()[..], &rest].concat());
         }
     }

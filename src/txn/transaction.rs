@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 
 use crate::encoding::{take, take_slot, take_word};
 
-/// The placeholder for `Transaction::fence` until the primary slot's value is known.
+/// The value of the fencing token `Transaction::fence` until it is learned from the slot that decides the commit.
 pub const NO_FENCE: u64 = u64::MAX;
 
 /// One attempt at a transaction.
@@ -20,7 +20,7 @@ pub struct Transaction {
     pub fence: u64,
     /// How long the attempt may run before another node's recovery may abort it.
     pub lease_ms: u32,
-    /// A counter whose change makes a prepared slot reread its clock. Only cluster version 4 gateways increment it.
+    /// Incremented to make an already prepared slot take a new timestamp. Only gateways of cluster version 4 do that.
     pub joins: u8,
 }
 
@@ -29,7 +29,7 @@ pub struct Transaction {
 pub struct Unfinished {
     /// The transaction that the record belongs to.
     pub transaction: Transaction,
-    /// The prepared slot, or `None` if the record is a decision.
+    /// The slot in which the transaction is still prepared; `None` if what remains is its commit decision record.
     pub held: Option<Slot>,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct BatchHeader {
     /// The first batch of the oldest segment still needed when this batch was sealed.
     pub(super) log_start: BatchNumber,
     /// The process run (counted over restarts) that wrote the batch. Never decreases along a log.
-    pub(super) process_run: u32,
+    pub(super) restart_count: u32,
     /// The header checksum of the previous batch.
     pub(super) prev_crc: u32,
 }
@@ -62,14 +62,14 @@ pub(super) fn encode_batch(
     put_at(bytes, AT_NUMBER, &header.number.0.to_le_bytes());
     put_at(bytes, AT_DURABLE_UPTO, &header.durable_upto.0.to_le_bytes());
     put_at(bytes, AT_LOG_START, &header.log_start.0.to_le_bytes());
-    put_at(bytes, AT_PROCESS_RUN, &header.process_run.to_le_bytes());
+    put_at(bytes, AT_RESTART_COUNT, &header.restart_count.to_le_bytes());
     put_at(bytes, AT_PREV_CRC, &header.prev_crc.to_le_bytes());
     put_at(bytes, AT_RECORD_COUNT, &count.to_le_bytes());
     put_at(bytes, AT_PAYLOAD_BYTES, &payload_bytes.to_le_bytes());
     put_at(bytes, AT_PAYLOAD_CRC, &payload_crc.to_le_bytes());
     let crc = crc32c(&bytes[CRC_INPUT_START..]);
     put_at(bytes, AT_CRC, &crc.to_le_bytes());
-    assert_eq!(peek_table_end(bytes), bytes.len(), "the header miscounts its records");
+    assert_eq!(peek_descriptor_table_end(bytes), bytes.len(), "the header miscounts its records");
     debug_assert_eq!(
         Batch::parse(&out[start..], header.salt).map(|read| (read.header, read.disk_bytes())),
         Some((*header, out.len() - start)),
@@ -84,7 +84,7 @@ pub(super) struct Batch<'a> {
     pub(super) header: BatchHeader,
     /// The header checksum, which the next batch carries as `prev_crc`.
     pub(super) crc: u32,
-    descriptor_table: &'a [u8],
+    record_descriptors: &'a [u8],
     payload: &'a [u8],
     payload_crc: u32,
 }
@@ -111,11 +111,11 @@ impl<'a> Batch<'a> {
                 number: BatchNumber(u64_at(bytes, AT_NUMBER)),
                 durable_upto: BatchNumber(u64_at(bytes, AT_DURABLE_UPTO)),
                 log_start: BatchNumber(u64_at(bytes, AT_LOG_START)),
-                process_run: u32_at(bytes, AT_PROCESS_RUN),
+                restart_count: u32_at(bytes, AT_RESTART_COUNT),
                 prev_crc: u32_at(bytes, AT_PREV_CRC),
             },
             crc,
-            descriptor_table: &bytes[HEADER_BYTES..table_end],
+            record_descriptors: &bytes[HEADER_BYTES..table_end],
             payload,
             payload_crc: u32_at(bytes, AT_PAYLOAD_CRC),
         })
@@ -131,23 +131,23 @@ impl<'a> Batch<'a> {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.descriptor_table.is_empty()
+        self.record_descriptors.is_empty()
     }
 
     /// Returns the batch's size on disk, including padding.
     pub(super) fn disk_bytes(&self) -> usize {
-        (HEADER_BYTES + self.descriptor_table.len() + self.payload.len()).next_multiple_of(BLOCK)
+        (HEADER_BYTES + self.record_descriptors.len() + self.payload.len()).next_multiple_of(BLOCK)
     }
 
     /// Returns the group and index of each entry in the batch. Works even if the payload is damaged.
     pub(super) fn entry_indices(&self) -> Vec<(GroupId, Index)> {
-        self.descriptors().filter_map(|d| Some((d.group(), d.entry_index()?))).collect()
+        self.record_descriptors().filter_map(|d| Some((d.group(), d.entry_index()?))).collect()
     }
 
     /// Decodes the batch's records in order. `Err` describes a malformed record.
     pub(super) fn records(&self) -> impl Iterator<Item = Result<GroupRecord, &'static str>> {
         let mut rest = self.payload;
-        self.descriptors().map(move |descriptor| {
+        self.record_descriptors().map(move |descriptor| {
             let (payload, tail) = rest
                 .split_at_checked(descriptor.payload_length())
                 .ok_or("a record reaches past the payload section")?;
@@ -162,7 +162,7 @@ impl<'a> Batch<'a> {
         group: GroupId,
     ) -> impl Iterator<Item = Result<GroupRecord, &'static str>> {
         let mut at = 0;
-        let placed = self.descriptors().map(move |descriptor| {
+        let placed = self.record_descriptors().map(move |descriptor| {
             let start: usize = at;
             at = start.saturating_add(descriptor.payload_length());
             (descriptor, start..at)
@@ -176,15 +176,17 @@ impl<'a> Batch<'a> {
     }
 
     /// Returns the rows of the descriptor table, in order. Works even if the payload is damaged.
-    pub(super) fn descriptors(&self) -> impl Iterator<Item = RecordDescriptor<'a>> + use<'a> {
-        self.descriptor_table.chunks_exact(DESCRIPTOR_BYTES).map(RecordDescriptor)
+    pub(super) fn record_descriptors(
+        &self,
+    ) -> impl Iterator<Item = RecordDescriptor<'a>> + use<'a> {
+        self.record_descriptors.chunks_exact(DESCRIPTOR_BYTES).map(RecordDescriptor)
     }
 }
 
-/// Returns the unverified salt and process run of a batch header, if `bytes` starts with the batch magic.
-pub(super) fn peek_salt_and_run(bytes: &[u8]) -> Option<(u64, u32)> {
+/// Reads the salt and restart counter from a batch header, without verifying it. `None` if the magic is missing.
+pub(super) fn peek_salt_and_restart_count(bytes: &[u8]) -> Option<(u64, u32)> {
     let begins = bytes.len() >= HEADER_BYTES && u32_at(bytes, AT_MAGIC) == MAGIC;
-    begins.then(|| (u64_at(bytes, AT_SALT), u32_at(bytes, AT_PROCESS_RUN)))
+    begins.then(|| (u64_at(bytes, AT_SALT), u32_at(bytes, AT_RESTART_COUNT)))
 }
 
 /// Whether `bytes` starts with a header that matches at least three of: magic, salt, number, previous checksum.
@@ -202,14 +204,14 @@ pub(super) fn resembles_header(bytes: &[u8], salt: u64, number: BatchNumber, cha
 }
 
 /// Returns the end offset of the descriptor table, according to the unverified header in `bytes`.
-pub(super) fn peek_table_end(bytes: &[u8]) -> usize {
+pub(super) fn peek_descriptor_table_end(bytes: &[u8]) -> usize {
     let count = u32_at(bytes, AT_RECORD_COUNT) as usize;
     HEADER_BYTES.saturating_add(count.saturating_mul(DESCRIPTOR_BYTES))
 }
 
 /// Returns the bytes that the header checksum covers (`None` if truncated), and the stored checksum.
 pub(super) fn header_and_crc(bytes: &[u8]) -> (Option<&[u8]>, u32) {
-    (bytes.get(CRC_INPUT_START..peek_table_end(bytes)), u32_at(bytes, AT_CRC))
+    (bytes.get(CRC_INPUT_START..peek_descriptor_table_end(bytes)), u32_at(bytes, AT_CRC))
 }
 
 /// Whether the header and descriptor table match the header's checksum.
@@ -232,10 +234,11 @@ const AT_SALT: usize = 8;
 const AT_NUMBER: usize = 16;
 const AT_DURABLE_UPTO: usize = 24;
 const AT_LOG_START: usize = 32;
-const AT_PROCESS_RUN: usize = 40;
+const AT_RESTART_COUNT: usize = 40;
 const AT_PREV_CRC: usize = 44;
 const AT_RECORD_COUNT: usize = 48;
-pub(super) const RECORD_COUNT_RANGE: std::ops::Range<usize> = AT_RECORD_COUNT..AT_RECORD_COUNT + 4;
+pub(super) const RECORD_COUNT_BYTE_RANGE: std::ops::Range<usize> =
+    AT_RECORD_COUNT..AT_RECORD_COUNT + 4;
 const AT_PAYLOAD_BYTES: usize = 52;
 const AT_PAYLOAD_CRC: usize = 56;
 const _: () = assert!(AT_PAYLOAD_CRC + size_of::<u32>() <= HEADER_BYTES);

@@ -26,62 +26,62 @@ use super::{
 pub(super) struct BatchChain {
     /// The segments that hold these batches, and which groups still need entries in each.
     pub(super) segment_index: SegmentIndex,
-    /// The replayed state of each group, without the entries that were copied forward to free old segments.
-    groups: BTreeMap<GroupId, RecoveredGroup>,
+    /// Each group's state as replayed so far. Entries that were rewritten to free old segments are kept separately.
+    recovered_groups: BTreeMap<GroupId, RecoveredGroup>,
     payload_budget: PayloadBudget,
     /// The groups whose entries are currently ignored, because earlier entries are lost.
-    group_losses: VecMap<GroupId, GroupLoss>,
-    /// For each group, the damaged log ranges that its `LossRecord`s already report, so that they are not new damage.
-    known_losses: VecMap<GroupId, VecSet<DamageId>>,
-    pub(super) damage: Vec<DamagedRange>,
+    groups_with_lost_entries: VecMap<GroupId, GroupLogGap>,
+    /// For each group, the damaged log ranges that a `LossRecord` already covers. Replay does not count them as new.
+    reported_damage_ids: VecMap<GroupId, VecSet<DamageId>>,
+    pub(super) damaged_ranges: Vec<DamagedRange>,
     /// Whether batches with unknown contents are lost, so that any group may have lost data.
-    pub(super) has_unknown_loss: bool,
+    pub(super) has_lost_unknown_batches: bool,
     /// The segment and offset of the batch after the last replayed one, if it was fully written and then damaged.
     pub(super) damaged_next_batch: Option<(SegmentId, u64)>,
     rewritten_entries: VecMap<GroupId, RewrittenEntries>,
-    /// Each group's last entry in the segments before the log's start. Those segments are about to be overwritten, so
-    /// their entries must be dropped. Otherwise a replica that lost its snapshot would rely on them.
+    /// Each group's last index in the segments that were released for reuse. Recovery drops the entries up to it, or a
+    /// replica that lost its snapshot would rely on entries that are about to be overwritten.
     pub(super) last_released_indices: VecMap<GroupId, Index>,
     pub(super) last_batch: BatchNumber,
     pub(super) last_crc: u32,
     /// The restart counter of the process that wrote the last replayed batch.
-    process_run: u32,
+    restart_count: u32,
     /// The last batch that contains records.
     pub(super) last_data_batch: BatchNumber,
     pub(super) write_head: Option<WriteHead>,
-    /// The group and index of each entry in the damaged batch after the last replayed one, if known.
+    /// If replay stopped at a damaged batch: the group and index of each of that batch's entries, if known.
     pub(super) damaged_entries: Vec<(GroupId, Index)>,
     pub(super) batch_count: u64,
     pub(super) replayed_bytes: u64,
-    /// The error from replaying these batches, if any. They then cannot be the log, despite their valid checksums.
+    /// The error from replaying these batches, if any. It rules them out as the real log, despite valid checksums.
     pub(super) replay_error: Option<LogError>,
 }
 
 /// The results of the first recovery pass, which the second pass needs to read past damage in the log.
-pub(super) struct SalvageBounds {
+pub(super) struct FirstRecoveryPassResult {
     pub(super) durable_upto: BatchNumber,
     /// For each segment newer than the one being read: its first batch, and which process start wrote it.
     pub(super) later_segments: Vec<(BatchNumber, u32)>,
 }
 
-impl SalvageBounds {
-    /// Whether the log restarted at or before this batch's number, in a newer segment written after a process restart.
-    /// The batch was then discarded as torn or damaged.
-    fn is_superseded(&self, header: &BatchHeader) -> bool {
+impl FirstRecoveryPassResult {
+    /// Whether an earlier recovery discarded this batch as torn or damaged. That shows in a segment written after a
+    /// restart, whose batch numbers start at or below this batch's.
+    fn was_discarded_at_restart(&self, header: &BatchHeader) -> bool {
         self.later_segments
             .iter()
-            .any(|&(first, run)| first <= header.number && run > header.process_run)
+            .any(|&(first, run)| first <= header.number && run > header.restart_count)
     }
 }
 
 /// A gap in one group's records, caused by damage, that makes recovery ignore the group's later entries.
 #[derive(Clone, Copy, Debug)]
-enum GroupLoss {
+enum GroupLogGap {
     /// The entry at this index is lost. Replay resumes with a new entry at or before this index.
     LostEntry(Index),
-    /// Batches of unknown contents are lost, and may have replaced the group's entries. Its entries are ignored until a
-    /// record states the index at which its log resumes.
-    UnknownRecords,
+    /// Some log writes were lost, and it is unknown whether they overwrote this group's entries. The group's entries
+    /// are ignored until a record says at which index its log resumes.
+    LostUnknownBatches,
 }
 
 impl BatchChain {
@@ -89,10 +89,10 @@ impl BatchChain {
         Self { payload_budget, ..Self::default() }
     }
 
-    pub(super) fn is_followed_by(&self, header: &BatchHeader) -> bool {
+    pub(super) fn is_valid_next_batch(&self, header: &BatchHeader) -> bool {
         header.number == self.last_batch.next()
             && (header.prev_crc == self.last_crc || is_planted(PlantedBug::ChainUnchecked))
-            && header.process_run >= self.process_run
+            && header.restart_count >= self.restart_count
     }
 
     pub(super) fn contains_segment(&self, segment: SegmentId) -> bool {
@@ -115,7 +115,7 @@ impl BatchChain {
             self.write_head = Some(WriteHead { segment, salt, offset: offset as u64 });
             self.damaged_entries.clear();
             let Some(batch) = Batch::parse(&bytes[offset..], salt) else { break };
-            if self.batch_count > 0 && !self.is_followed_by(&batch.header) {
+            if self.batch_count > 0 && !self.is_valid_next_batch(&batch.header) {
                 break;
             }
             if !batch.payload_is_intact() {
@@ -156,7 +156,7 @@ impl BatchChain {
         segment: SegmentId,
         header: &SegmentHeader,
         bytes: &[u8],
-        bounds: &SalvageBounds,
+        bounds: &FirstRecoveryPassResult,
     ) {
         let (salt, upto) = (header.salt, bounds.durable_upto);
         let (mut offset, mut suspect) = (BLOCK, None);
@@ -189,13 +189,13 @@ impl BatchChain {
     }
 
     /// Whether recovery of a damaged log may replay `batch` next, either directly or by skipping lost batches.
-    fn can_salvage(&self, batch: &Batch<'_>, bounds: &SalvageBounds) -> bool {
+    fn can_salvage(&self, batch: &Batch<'_>, bounds: &FirstRecoveryPassResult) -> bool {
         let (header, upto) = (&batch.header, bounds.durable_upto);
-        let follows = self.batch_count == 0 || self.is_followed_by(header);
+        let follows = self.batch_count == 0 || self.is_valid_next_batch(header);
         let behind = header.number > self.last_batch.next() && header.number <= upto.next();
         let readable = header.number <= upto || batch.payload_is_intact();
-        let counts = readable && !bounds.is_superseded(header);
-        counts && (follows || behind && header.process_run >= self.process_run)
+        let counts = readable && !bounds.was_discarded_at_restart(header);
+        counts && (follows || behind && header.restart_count >= self.restart_count)
     }
 
     fn salvage_batch(
@@ -213,9 +213,9 @@ impl BatchChain {
         let lost_entries = Some(batch.entry_indices());
         let (first_batch, last_batch) = (number, number);
         let damage = DamagedRange { segment, offset: at, first_batch, last_batch, lost_entries };
-        self.damage.push(damage);
+        self.damaged_ranges.push(damage);
         self.record_extent(at, batch)?;
-        for descriptor in batch.descriptors() {
+        for descriptor in batch.record_descriptors() {
             if let Some(index) = descriptor.entry_index() {
                 self.mark_entry_lost(descriptor.group(), index, descriptor.is_entry_copy());
                 continue;
@@ -231,10 +231,10 @@ impl BatchChain {
     pub(super) fn mark_batches_lost(&mut self, segment: SegmentId, offset: u64, last_batch: u64) {
         let (first_batch, last_batch) = (self.last_batch.next(), BatchNumber(last_batch));
         let damage = DamagedRange { segment, offset, first_batch, last_batch, lost_entries: None };
-        self.damage.push(damage);
-        self.has_unknown_loss = true;
-        for (&group, recovered) in &mut self.groups {
-            self.group_losses.insert(group, GroupLoss::UnknownRecords);
+        self.damaged_ranges.push(damage);
+        self.has_lost_unknown_batches = true;
+        for (&group, recovered) in &mut self.recovered_groups {
+            self.groups_with_lost_entries.insert(group, GroupLogGap::LostUnknownBatches);
             recovered.entries_lost = true;
             recovered.votes_lost = true;
         }
@@ -250,10 +250,10 @@ impl BatchChain {
             return;
         }
         self.group_or_insert(group).entries_lost = true;
-        match self.group_losses.get(&group) {
-            Some(GroupLoss::UnknownRecords) => return,
-            Some(GroupLoss::LostEntry(first)) if *first <= index => return,
-            _ => _ = self.group_losses.insert(group, GroupLoss::LostEntry(index)),
+        match self.groups_with_lost_entries.get(&group) {
+            Some(GroupLogGap::LostUnknownBatches) => return,
+            Some(GroupLogGap::LostEntry(first)) if *first <= index => return,
+            _ => _ = self.groups_with_lost_entries.insert(group, GroupLogGap::LostEntry(index)),
         }
         self.truncate_after(group, index.previous());
     }
@@ -266,11 +266,11 @@ impl BatchChain {
     }
 
     fn group_or_insert(&mut self, group: GroupId) -> &mut RecoveredGroup {
-        let lost = self.has_unknown_loss;
-        if lost && !self.groups.contains_key(&group) {
-            self.group_losses.insert(group, GroupLoss::UnknownRecords);
+        let lost = self.has_lost_unknown_batches;
+        if lost && !self.recovered_groups.contains_key(&group) {
+            self.groups_with_lost_entries.insert(group, GroupLogGap::LostUnknownBatches);
         }
-        self.groups.entry(group).or_insert_with(|| RecoveredGroup {
+        self.recovered_groups.entry(group).or_insert_with(|| RecoveredGroup {
             entries_lost: lost,
             votes_lost: lost,
             ..RecoveredGroup::default()
@@ -292,10 +292,10 @@ impl BatchChain {
         Ok(())
     }
 
-    /// Records the batch's position. Its number was read from disk, so it is validated against the segment first.
+    /// Records where the batch lies in its segment file. Fails if its number, read from disk, cannot be in that segment.
     fn record_extent(&mut self, offset: u64, batch: &Batch<'_>) -> Result<(), String> {
         let number = batch.header.number;
-        if !self.segment_index.batch_number_fits(number) {
+        if !self.segment_index.batch_fits_last_segment(number) {
             return Err("its number is none of its segment".to_owned());
         }
         self.segment_index.record_extent(number, Extent { offset, bytes: batch.disk_bytes() });
@@ -311,9 +311,9 @@ impl BatchChain {
     ) -> Result<(), String> {
         self.group_or_insert(record.group);
         if let Record::DataLoss(_, loss) = &record.record {
-            self.known_losses.entry(record.group).or_default().insert(*loss);
+            self.reported_damage_ids.entry(record.group).or_default().insert(*loss);
         }
-        if !self.admit_record(&record) {
+        if !self.accept_record_after_loss(&record) {
             return Ok(());
         }
         if self.segment_index.apply_record(batch, &record).map_err(|gap| gap.to_string())? {
@@ -322,35 +322,34 @@ impl BatchChain {
         Ok(())
     }
 
-    /// Whether the group's `LossRecord`s account for all damage to the group found so far.
-    fn all_losses_logged(&self, group: GroupId) -> bool {
-        let known = |damage: &DamagedRange| {
-            self.known_losses.get(&group).is_some_and(|known| known.contains(&damage.loss_id()))
-        };
-        self.damage.iter().filter(|damage| damage.may_affect(group)).all(known)
+    /// Whether every damaged log range found so far that may affect `group` is already noted in a `LossRecord`.
+    fn is_all_damage_reported(&self, group: GroupId) -> bool {
+        let reported = self.reported_damage_ids.get(&group);
+        let mut ranges = self.damaged_ranges.iter().filter(|damage| damage.may_affect(group));
+        ranges.all(|damage| reported.is_some_and(|ids| ids.contains(&damage.damage_id())))
     }
 
-    /// Whether a record can be replayed although earlier records of its group are lost. Clears the group's `GroupLoss`
+    /// Whether a record can be replayed although earlier records of its group are lost. Clears the group's `GroupLogGap`
     /// if the record closes the gap.
-    fn admit_record(&mut self, written: &GroupRecord) -> bool {
+    fn accept_record_after_loss(&mut self, written: &GroupRecord) -> bool {
         let group = written.group;
-        let hole = self.group_losses.get(&group).filter(|_| !is_planted(PlantedBug::HolesIgnored));
-        let Some(&hole) = hole else { return true };
-        let closes = match (&written.record, hole) {
-            (Record::Entry(entry), GroupLoss::LostEntry(index)) if entry.index <= index => true,
-            (Record::EntryCopy(entry), GroupLoss::LostEntry(index)) if entry.index < index => false,
+        let gap = self.groups_with_lost_entries.get(&group);
+        let Some(&gap) = gap.filter(|_| !is_planted(PlantedBug::HolesIgnored)) else { return true };
+        let closes = match (&written.record, gap) {
+            (Record::Entry(entry), GroupLogGap::LostEntry(index)) if entry.index <= index => true,
+            (Record::EntryCopy(copy), GroupLogGap::LostEntry(index)) if copy.index < index => false,
             (Record::Entry(_) | Record::EntryCopy(_), _) => return false,
-            (Record::DataLoss(loss_record, _), GroupLoss::LostEntry(index)) => {
-                loss_record.resume_after < index
+            (Record::DataLoss(loss, _), GroupLogGap::LostEntry(index)) => {
+                loss.resume_after_index < index
             }
-            (Record::DataLoss(loss_record, _), GroupLoss::UnknownRecords) => {
-                loss_record.resume_after < Index(u64::MAX) && self.all_losses_logged(group)
+            (Record::DataLoss(loss, _), GroupLogGap::LostUnknownBatches) => {
+                loss.resume_after_index < Index(u64::MAX) && self.is_all_damage_reported(group)
             }
             (Record::Reset(_) | Record::GroupRetired, _) => true,
             (Record::HardState(_) | Record::RepeatedReset(_) | Record::LossRepaired, _) => false,
         };
         if closes {
-            self.group_losses.remove(&group);
+            self.groups_with_lost_entries.remove(&group);
             self.group_or_insert(group).entries_lost = false;
         }
         true
@@ -360,7 +359,7 @@ impl BatchChain {
         let number = batch.header.number;
         self.last_batch = number;
         self.last_crc = batch.crc;
-        self.process_run = batch.header.process_run;
+        self.restart_count = batch.header.restart_count;
         if !batch.is_empty() {
             self.last_data_batch = self.last_batch;
         }
@@ -372,9 +371,9 @@ impl BatchChain {
         if let Record::Entry(entry) | Record::EntryCopy(entry) = &mut record.record {
             self.payload_budget.charge_entry(entry);
         }
-        let known =
-            matches!(record.record, Record::DataLoss(..)) && self.all_losses_logged(record.group);
-        let group = self.groups.entry(record.group).or_default();
+        let known = matches!(record.record, Record::DataLoss(..))
+            && self.is_all_damage_reported(record.group);
+        let group = self.recovered_groups.entry(record.group).or_default();
         let copies = self.rewritten_entries.entry(record.group).or_default();
         match record.record {
             Record::Entry(entry) => {
@@ -389,10 +388,10 @@ impl BatchChain {
                 group.hard_state = Some(state);
                 group.votes_lost &= !durable;
             }
-            // A reset that is repeated at a segment's start is applied here only if the original reset record is missing.
+            // A new segment repeats a group's last log reset. The repeat gets here only if the original is missing.
             Record::RepeatedReset(mark) | Record::Reset(mark) => {
                 group.last_reset = Some(mark);
-                group.retired = false;
+                group.is_retired = false;
                 if !is_planted(PlantedBug::ResetForgotten) {
                     group.entries.clear();
                 }
@@ -400,24 +399,23 @@ impl BatchChain {
             }
             Record::GroupRetired => {
                 group.last_reset = None;
-                group.retired = true;
+                group.is_retired = true;
                 group.data_loss = LossRecord::for_retired_group(group.data_loss);
                 group.entries.clear();
                 *copies = RewrittenEntries::default();
             }
             Record::DataLoss(loss, _) => {
                 group.data_loss = Some(loss);
-                if loss.resume_after < Index(u64::MAX) {
+                if loss.resume_after_index < Index(u64::MAX) {
                     if known {
-                        // Clear the loss flags, because this data-loss record already covers all of the group's damage
-                        // found so far.
+                        // The damage found so far was already recorded by this record, so do not report it as new.
                         (group.entries_lost, group.votes_lost) = (false, false);
-                        copies.forget_damage();
+                        copies.clear_damaged_indices();
                     }
-                    group.last_reset.take_if(|mark| mark.index > loss.resume_after);
-                    let kept = |entry: &EntryRecord| entry.index <= loss.resume_after;
+                    group.last_reset.take_if(|mark| mark.index > loss.resume_after_index);
+                    let kept = |entry: &EntryRecord| entry.index <= loss.resume_after_index;
                     group.entries.truncate(group.entries.partition_point(kept));
-                    copies.truncate_from(loss.resume_after.next());
+                    copies.truncate_from(loss.resume_after_index.next());
                 }
             }
             Record::LossRepaired => group.data_loss = None,
@@ -428,14 +426,14 @@ impl BatchChain {
     pub(super) fn take_groups(&mut self) -> BTreeMap<GroupId, RecoveredGroup> {
         let copies = std::mem::take(&mut self.rewritten_entries).into_iter();
         for (group, copies) in copies.filter(|_| !is_planted(PlantedBug::CopiesForgotten)) {
-            let recovered = self.groups.entry(group).or_default();
+            let recovered = self.recovered_groups.entry(group).or_default();
             recovered.entries_lost |= copies.prepend_to(&mut recovered.entries);
         }
         for (group, last) in std::mem::take(&mut self.last_released_indices) {
-            let entries = &mut self.groups.entry(group).or_default().entries;
+            let entries = &mut self.recovered_groups.entry(group).or_default().entries;
             entries.drain(..entries.partition_point(|entry| entry.index <= last));
         }
-        std::mem::take(&mut self.groups)
+        std::mem::take(&mut self.recovered_groups)
     }
 }
 

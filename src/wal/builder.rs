@@ -60,10 +60,10 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> LogBuilder<I> {
     fn stage_batch(&mut self) -> bool {
         while self.log.staged_bytes() < BATCH_BYTES_MAX {
             if let Some(record) = self.records.pop_front() {
-                self.log.stage(record.group, record.record);
+                self.log.stage_record(record.group, record.record);
             } else if let Some((group, found)) = self.groups.next() {
-                self.records
-                    .extend(records_to_rebuild(found).map(|record| GroupRecord { group, record }));
+                let records = records_for_recovered_group(found);
+                self.records.extend(records.map(|record| GroupRecord { group, record }));
             } else {
                 break;
             }
@@ -112,14 +112,14 @@ impl<I: Iterator<Item = (GroupId, RecoveredGroup)>> Iterator for LogBuilder<I> {
 }
 
 /// Returns the log records that, when replayed, reproduce the recovered group state `found`.
-fn records_to_rebuild(found: RecoveredGroup) -> impl Iterator<Item = Record> {
+fn records_for_recovered_group(found: RecoveredGroup) -> impl Iterator<Item = Record> {
     let kind = found.loss_kind();
-    let RecoveredGroup { hard_state, last_reset, retired, entries, .. } = found;
-    let loss = kind.map(|kind| LossRecord { kind, resume_after: Index(u64::MAX) });
+    let RecoveredGroup { hard_state, last_reset, is_retired, entries, .. } = found;
+    let loss = kind.map(|kind| LossRecord { kind, resume_after_index: Index(u64::MAX) });
     let loss = loss.map(|loss| Record::DataLoss(loss, DamageId::NONE));
     let state = hard_state.map(Record::HardState).into_iter();
     let reset = last_reset.map(Record::RepeatedReset).into_iter();
-    let retired = retired.then_some(Record::GroupRetired).into_iter();
+    let is_retired = is_retired.then_some(Record::GroupRetired).into_iter();
     let entries = entries.into_iter().map(Record::Entry);
-    state.chain(reset).chain(retired).chain(entries).chain(loss)
+    state.chain(reset).chain(is_retired).chain(entries).chain(loss)
 }

@@ -1,4 +1,4 @@
-//! A log's settings, and the salts that follow from them.
+//! The write-ahead log's settings, and the per-segment checksum salts that are derived from them.
 
 use super::planted::{PlantedBug, is_planted};
 use super::{LogOwner, segment};
@@ -18,16 +18,16 @@ impl LogConfig {
     /// Returns the salt of the segment with sequence number `order`, started in process run `run`.
     pub(super) fn salt(&self, order: u64, run: u32) -> u64 {
         let (order, run) = if is_planted(PlantedBug::SaltReused) { (0, 0) } else { (order, run) };
-        segment::segment_salt(self.core_seed(), order, run)
+        segment::segment_salt(self.per_core_salt_seed(), order, run)
     }
 
     /// Returns the sequence number of the segment with this salt, or `None` if the salt is not from this log.
-    pub(super) fn sequence_from_salt(&self, salt: u64, run: u32) -> Option<u64> {
-        segment::sequence_from_salt(self.core_seed(), salt, run)
+    pub(super) fn segment_sequence_from_salt(&self, salt: u64, run: u32) -> Option<u64> {
+        segment::segment_sequence_from_salt(self.per_core_salt_seed(), salt, run)
     }
 
     /// Returns the seed for this log's segment salts, which differs from those of the node's other cores.
-    pub(super) fn core_seed(&self) -> u64 {
+    pub(super) fn per_core_salt_seed(&self) -> u64 {
         self.seed ^ u64::from(self.owner.core.0) << 48
     }
 }

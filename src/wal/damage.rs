@@ -60,7 +60,7 @@ impl DamageId {
 }
 
 impl DamagedRange {
-    pub(super) fn loss_id(&self) -> DamageId {
+    pub(super) fn damage_id(&self) -> DamageId {
         let last = self.last_batch.0 << 1 | u64::from(self.lost_entries.is_some());
         DamageId(mix_bits(mix_bits(self.first_batch.0) ^ last).max(1))
     }
@@ -85,13 +85,13 @@ pub(super) fn is_batch_damaged(bytes: &[u8], salt: u64, number: BatchNumber, cha
 }
 
 fn is_header_damaged(bytes: &[u8]) -> bool {
-    let table_end = batch::peek_table_end(bytes);
+    let table_end = batch::peek_descriptor_table_end(bytes);
     if table_end <= SECTOR_BYTES {
         return true;
     }
     let right = |bytes: &[u8]| batch::header_is_intact(bytes);
     // The corrupt byte may be in the record count, which changes how many bytes the header checksum covers.
-    let miscounted = batch::RECORD_COUNT_RANGE.into_iter().any(|at| {
+    let miscounted = batch::RECORD_COUNT_BYTE_RANGE.into_iter().any(|at| {
         let mut head = bytes.to_vec();
         (0..=u8::MAX).any(|value| {
             head[at] = value;
@@ -113,7 +113,7 @@ pub(super) fn differs_by_one_byte(bytes: &[u8], expected: u32) -> bool {
     }
     // Run the CRC register backwards from the end, one byte at a time.
     bytes.iter().any(|_| {
-        let byte = CRC_INVERSE[(difference >> 24) as usize];
+        let byte = INVERSE_CRC_TABLE[(difference >> 24) as usize];
         difference = (difference ^ CRC_TABLE[byte as usize]) << 8 | u32::from(byte);
         difference < 256
     })
@@ -126,7 +126,7 @@ const SECTOR_BYTES: usize = 512;
 const CRC_TABLE: [u32; 256] = crc_table();
 
 /// The inverse of `CRC_TABLE`: maps the top byte of a table value to its index.
-const CRC_INVERSE: [u8; 256] = crc_inverse();
+const INVERSE_CRC_TABLE: [u8; 256] = inverse_crc_table();
 
 const fn crc_table() -> [u32; 256] {
     let mut table = [0; 256];
@@ -145,7 +145,7 @@ const fn crc_table() -> [u32; 256] {
     table
 }
 
-const fn crc_inverse() -> [u8; 256] {
+const fn inverse_crc_table() -> [u8; 256] {
     let mut bytes = [0; 256];
     let mut byte: u8 = 0;
     loop {

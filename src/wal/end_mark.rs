@@ -21,18 +21,18 @@ use super::{BLOCK, BatchNumber, LogConfig};
 
 /// Tracks the file that records the log's last durable batch, and produces the writes to it.
 ///
-/// *At a start*: [`Self::read`], then [`super::Recovery::with_end_mark`]. *In service*: [`Self::poll`] at each tick, and
+/// *At a start*: [`Self::read`], then [`super::Recovery::with_end_mark`]. *In service*: [`Self::next_write_if_due`] at each tick, and
 /// [`Self::write_completed`] or [`Self::write_failed`] after each write. *At a stop*: [`Self::next_write`].
 #[derive(Clone, Debug)]
 pub struct EndMark {
     config: LogConfig,
     /// The batch in each of the file's two slots; `None` for a slot that is not valid.
-    stored_batches: [Option<BatchNumber>; 2],
+    batch_number_per_copy: [Option<BatchNumber>; 2],
     /// Why one of the file's two copies of the mark was ignored when read. A blank copy is not a fault.
-    fault: Option<EndMarkFault>,
+    ignored_copy_reason: Option<EndMarkFault>,
     /// The write in flight: which of the file's two copies it overwrites, and the batch number that it stores.
     pending_write: Option<(usize, BatchNumber)>,
-    /// The earliest time at which `poll` may write the end mark file again.
+    /// The earliest time at which `next_write_if_due` may write the end mark file again.
     next_write_at: Time,
 }
 
@@ -48,13 +48,13 @@ pub struct EndMarkWrite {
 /// Why one of the two copies (slots) in the end mark file is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EndMarkFault {
-    /// This copy of the end mark has a wrong length, magic or checksum.
+    /// This copy of the record of the log's durable end has a wrong length, magic number or checksum.
     #[error("a slot of the log's end mark is damaged")]
     Damaged,
     /// This copy of the end mark has the given unknown format version.
     #[error("a slot of the log's end mark has the unknown format version {0}")]
     UnknownVersion(u32),
-    /// The slot was written for another log.
+    /// This copy of the end-of-log marker belongs to a different write-ahead log.
     #[error("a slot of the log's end mark belongs to another log")]
     ForeignLog,
 }
@@ -73,15 +73,15 @@ impl EndMark {
     pub fn read(config: LogConfig, file: &[u8]) -> Self {
         let mut mark = Self {
             config,
-            stored_batches: [None; 2],
-            fault: None,
+            batch_number_per_copy: [None; 2],
+            ignored_copy_reason: None,
             pending_write: None,
             next_write_at: Time(0),
         };
-        for (slot, block) in mark.stored_batches.iter_mut().zip(file.chunks(BLOCK)) {
-            match decode_slot(&config, block) {
+        for (slot, block) in mark.batch_number_per_copy.iter_mut().zip(file.chunks(BLOCK)) {
+            match decode_copy(&config, block) {
                 Ok(batch) => *slot = batch,
-                Err(fault) => mark.fault = Some(fault),
+                Err(fault) => mark.ignored_copy_reason = Some(fault),
             }
         }
         mark
@@ -89,16 +89,16 @@ impl EndMark {
 
     /// Returns a batch up to which the log is known to be durable, or 0 if the mark is empty. Never decreases.
     pub fn durable_batch(&self) -> BatchNumber {
-        self.stored_batches[0].max(self.stored_batches[1]).unwrap_or_default()
+        self.batch_number_per_copy[0].max(self.batch_number_per_copy[1]).unwrap_or_default()
     }
 
-    /// Returns why one of the file's two copies of the mark was ignored when read. The next writes replace that copy.
-    pub fn fault(&self) -> Option<EndMarkFault> {
-        self.fault
+    /// The file stores the log's end twice. Returns why one copy was unusable, if so; later writes overwrite it.
+    pub fn ignored_copy_reason(&self) -> Option<EndMarkFault> {
+        self.ignored_copy_reason
     }
 
     /// Returns [`Self::next_write`] if no write is in flight, and the last one began a [`Self::WRITE_INTERVAL`] ago.
-    pub fn poll(&mut self, now: Time, end: BatchNumber) -> Option<EndMarkWrite> {
+    pub fn next_write_if_due(&mut self, now: Time, end: BatchNumber) -> Option<EndMarkWrite> {
         if self.pending_write.is_some() || now < self.next_write_at {
             return None;
         }
@@ -107,20 +107,20 @@ impl EndMark {
         Some(write)
     }
 
-    /// Returns the write that advances the stored batch number (the mark) to `end`, which is
-    /// [`super::Log::durable_data_batch`]. There is none if the mark has reached `end` and both of its copies are
-    /// valid: from then on the file needs no more disk space.
+    /// Returns the write that records the log as durable up to `end`, which is [`super::Log::last_durable_data_batch`].
+    /// Returns `None` if that is already recorded and the file's two copies are both valid. Once both are written, the
+    /// file needs no more disk space.
     pub fn next_write(&mut self, end: BatchNumber) -> Option<EndMarkWrite> {
-        if end <= self.durable_batch() && !self.stored_batches.contains(&None) {
+        if end <= self.durable_batch() && !self.batch_number_per_copy.contains(&None) {
             return None;
         }
-        let older = usize::from(self.stored_batches[1] < self.stored_batches[0]);
-        // At shutdown an earlier write may still be in flight and complete last, so overwrite the mark's other copy.
+        let older = usize::from(self.batch_number_per_copy[1] < self.batch_number_per_copy[0]);
+        // The file has two copies. At shutdown, a write to one may be in flight and could finish last, so use the other.
         let slot = self.pending_write.map_or(older, |(busy, _)| 1 - busy);
         let batch = end.max(self.durable_batch());
         self.pending_write = Some((slot, batch));
         let offset = (slot * BLOCK) as u64;
-        Some(EndMarkWrite { offset, bytes: encode_slot(&self.config, batch) })
+        Some(EndMarkWrite { offset, bytes: encode_copy(&self.config, batch) })
     }
 
     /// Notes that the last write is durable.
@@ -129,7 +129,7 @@ impl EndMark {
     /// If no write is in flight.
     pub fn write_completed(&mut self) {
         let (slot, batch) = self.pending_write.take().expect("a write of the mark is in flight");
-        self.stored_batches[slot] = Some(batch);
+        self.batch_number_per_copy[slot] = Some(batch);
     }
 
     /// Records that the last write failed on a full disk. The next one overwrites the same copy of the mark.
@@ -138,25 +138,25 @@ impl EndMark {
     }
 }
 
-fn encode_slot(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
+fn encode_copy(config: &LogConfig, batch: BatchNumber) -> Vec<u8> {
     let mut block = vec![0; BLOCK];
     put_at(&mut block, 0, MAGIC);
     put_at(&mut block, AT_VERSION, &VERSION.to_le_bytes());
     put_at(&mut block, AT_INCARNATION, &config.owner.incarnation.0.to_le_bytes());
-    put_at(&mut block, AT_SEED, &config.core_seed().to_le_bytes());
+    put_at(&mut block, AT_SEED, &config.per_core_salt_seed().to_le_bytes());
     put_at(&mut block, AT_BATCH, &batch.0.to_le_bytes());
-    let crc = crc32c(&block[AT_VERSION..SLOT_BYTES]);
+    let crc = crc32c(&block[AT_VERSION..COPY_BYTES]);
     put_at(&mut block, AT_CRC, &crc.to_le_bytes());
-    assert_eq!(decode_slot(config, &block), Ok(Some(batch)), "an end mark does not read back");
+    assert_eq!(decode_copy(config, &block), Ok(Some(batch)), "an end mark does not read back");
     block
 }
 
 /// Returns the batch number stored in one slot of the end mark file, or `None` if the slot was never written.
-fn decode_slot(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, EndMarkFault> {
+fn decode_copy(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, EndMarkFault> {
     if block.iter().all(|&byte| byte == 0) {
         return Ok(None);
     }
-    let bytes = block.get(..SLOT_BYTES).ok_or(EndMarkFault::Damaged)?;
+    let bytes = block.get(..COPY_BYTES).ok_or(EndMarkFault::Damaged)?;
     if !bytes.starts_with(MAGIC) || crc32c(&bytes[AT_VERSION..]) != u32_at(bytes, AT_CRC) {
         return Err(EndMarkFault::Damaged);
     }
@@ -165,7 +165,7 @@ fn decode_slot(config: &LogConfig, block: &[u8]) -> Result<Option<BatchNumber>, 
         return Err(EndMarkFault::UnknownVersion(version));
     }
     let owner = (u64_at(bytes, AT_INCARNATION), u64_at(bytes, AT_SEED));
-    if owner != (config.owner.incarnation.0, config.core_seed()) {
+    if owner != (config.owner.incarnation.0, config.per_core_salt_seed()) {
         return Err(EndMarkFault::ForeignLog);
     }
     Ok(Some(BatchNumber(u64_at(bytes, AT_BATCH))))
@@ -180,4 +180,4 @@ const AT_INCARNATION: usize = 16;
 const AT_SEED: usize = 24;
 const AT_BATCH: usize = 32;
 /// The encoded size of one copy of the end mark. It fits one sector, which a disk writes atomically.
-const SLOT_BYTES: usize = 40;
+const COPY_BYTES: usize = 40;

@@ -13,7 +13,7 @@ use super::{BLOCK, BatchNumber, LogError, LogOwner, SegmentId};
 
 /// The fields of a segment header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeaderView {
+pub struct SegmentHeaderView {
     /// The owner of the log.
     pub owner: LogOwner,
     /// The segment's sequence number in the log.
@@ -23,7 +23,7 @@ pub struct HeaderView {
     /// The number of the segment's first batch (its preamble).
     pub first_batch: BatchNumber,
     /// The process run (counted over restarts) that started the segment.
-    pub process_run: u32,
+    pub restart_count: u32,
 }
 
 /// A batch whose header and descriptor table are intact.
@@ -35,16 +35,16 @@ pub struct BatchView {
     pub number: BatchNumber,
     /// All batches up to this number were durable when this batch was sealed.
     pub durable_upto: BatchNumber,
-    /// The oldest batch still needed when this batch was sealed.
+    /// Where the log started when this batch was written: the oldest batch that was still needed.
     pub log_start: BatchNumber,
     /// The process run (counted over restarts) that wrote the batch.
-    pub process_run: u32,
+    pub restart_count: u32,
     /// The checksum of the batch header.
     pub crc: u32,
     /// The header checksum of the previous batch.
     pub prev_crc: u32,
     /// Bytes on disk, padding included.
-    pub bytes: u64,
+    pub disk_bytes: u64,
     /// Whether the payload matches its checksum.
     pub payload_is_intact: bool,
     /// The batch's records according to the descriptor table. Valid even if the payload is damaged.
@@ -64,7 +64,7 @@ pub struct RecordView {
     pub data_loss_kind: Option<u8>,
     /// The Raft term stored in the record.
     pub term: Term,
-    /// The log index. For a hard state, the node voted for (0 for none); for a `LossRecord`, its `resume_after`.
+    /// The log index. For a hard state, the node voted for (0 for none); for a `LossRecord`, its `resume_after_index`.
     pub index: Index,
     /// The leader's timestamp, if the record is an entry.
     pub timestamp: Option<WallTime>,
@@ -78,7 +78,7 @@ pub struct SegmentView {
     /// The id of the segment file.
     pub id: SegmentId,
     /// The segment header, or `None` if the file was never used. Batches cannot be read without a header.
-    pub header: Result<Option<HeaderView>, LogError>,
+    pub header: Result<Option<SegmentHeaderView>, LogError>,
     /// The segment's batches, in file order.
     pub batches: Vec<BatchView>,
 }
@@ -128,7 +128,7 @@ impl LogView {
         let before = |other: &BatchView| {
             other.number.next() == batch.number
                 && other.crc == batch.prev_crc
-                && other.process_run <= batch.process_run
+                && other.restart_count <= batch.restart_count
         };
         batch.number <= BatchNumber(1) || self.batches().any(|(_, other)| before(other))
     }
@@ -161,12 +161,12 @@ fn batch_view(batch: &Batch<'_>, offset: u64, payload_is_intact: bool) -> BatchV
         number: header.number,
         durable_upto: header.durable_upto,
         log_start: header.log_start,
-        process_run: header.process_run,
+        restart_count: header.restart_count,
         crc: batch.crc,
         prev_crc: header.prev_crc,
-        bytes: batch.disk_bytes() as u64,
+        disk_bytes: batch.disk_bytes() as u64,
         payload_is_intact,
-        records: batch.descriptors().map(record_view).collect(),
+        records: batch.record_descriptors().map(record_view).collect(),
     }
 }
 
@@ -184,7 +184,7 @@ fn record_view(descriptor: RecordDescriptor<'_>) -> RecordView {
     }
 }
 
-fn header_view(header: &SegmentHeader) -> HeaderView {
-    let SegmentHeader { owner, sequence, salt, first_batch, process_run, .. } = *header;
-    HeaderView { owner, sequence, salt, first_batch, process_run }
+fn header_view(header: &SegmentHeader) -> SegmentHeaderView {
+    let SegmentHeader { owner, sequence, salt, first_batch, restart_count, .. } = *header;
+    SegmentHeaderView { owner, sequence, salt, first_batch, restart_count }
 }

@@ -23,7 +23,7 @@
 //!   every group, so that every older segment can be released as soon as its entries are covered by snapshots. Segments
 //!   are released oldest first, and reused.
 //! - A group that is written rarely would keep old segments for a few entries: these are written again at the head, as
-//!   *copies*. [`Log`] knows where each entry lies, so that those no longer in memory can be read back ([`ReadSpan`]),
+//!   *copies*. [`Log`] knows where each entry lies, so that those no longer in memory can be read back ([`SegmentReadRange`]),
 //!   for a copy or for a follower that is behind.
 //! - [`Log`] writes, [`Recovery`] reads. Let W be the highest `durable_upto` found anywhere: a bad batch with a number
 //!   up to W is damaged. It is never truncated: recovery continues past it, and reports which groups have lost what
@@ -35,7 +35,7 @@
 //!   what is repaired is written at the head, like anything else.
 //!
 //! A stale batch is never taken for a new one: one of a recycled segment has another salt; one that an earlier process
-//! left behind its own unfinished write chains to a batch that no longer exists, and its `process_run` is lower than
+//! left behind its own unfinished write chains to a batch that no longer exists, and its `restart_count` is lower than
 //! that of the batches before it.
 //!
 //! The byte tables are in `schema/log.md`, `schema/snapshot.md`, `schema/superblock.md` and
@@ -81,18 +81,18 @@ pub use config::LogConfig;
 pub use damage::DamagedRange;
 pub use end_mark::{EndMark, EndMarkFault, EndMarkWrite};
 pub use error::LogError;
-pub use inspect::{BatchView, HeaderView, LogView, RecordView, SegmentView};
+pub use inspect::{BatchView, LogView, RecordView, SegmentHeaderView, SegmentView};
 pub use log::{Log, SegmentWrite};
-pub use map_file::{MapFile, MapFileError};
+pub use map_file::{MapFileError, ShardMapFile};
 pub use payload_budget::PayloadBudget;
 pub use planted::PLANTED_BUGS;
-pub use read_span::ReadSpan;
+pub use read_span::SegmentReadRange;
 pub use record::{EntryRecord, HardStateRecord, LossRecord, SnapshotPosition};
 pub use recovery::{LogState, RecoveredGroup, RecoveredLog, Recovery};
 pub use reserve::DiskReserve;
-pub use segment_index::PinningGroup;
+pub use segment_index::GroupPinningOldestSegment;
 pub use snapshot::{SnapshotError, SnapshotHeader, SnapshotReader, SnapshotWriter, read_snapshot};
-pub use superblock::{SlotView, Superblock, SuperblockError};
+pub use superblock::{Superblock, SuperblockCopyState, SuperblockError};
 
 use std::fmt;
 
@@ -105,8 +105,8 @@ pub const BLOCK: usize = 4096;
 /// The approximate size limit of a batch. A batch with a single record may exceed it.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// The minimum segment size in production: any entry that a peer frame can carry fits an empty segment beside the
-/// preamble of 100,000 groups, including retired ones. [`Log`] accepts less, for tests.
+/// The minimum segment size in production. It fits the largest entry that a peer can send, plus the per-group state
+/// that starts every segment, for 100,000 groups (removed ones count). [`Log`] accepts less, for tests.
 pub const SEGMENT_BYTES_MIN: u64 = 2 * PEER_FRAME_BODY_MAX as u64;
 
 /// Identifies the file `segment-<id>.log` of one core's log. Ids are unrelated to the order of segments.

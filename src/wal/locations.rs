@@ -47,7 +47,7 @@ impl EntryRun {
     }
 
     /// Whether an entry at `index` in `batch` continues this range of consecutive entries.
-    fn is_extended_by(&self, index: Index, batch: BatchNumber) -> bool {
+    fn is_next_entry(&self, index: Index, batch: BatchNumber) -> bool {
         self.batch == batch && self.last().next() == index
     }
 }
@@ -60,7 +60,7 @@ impl EntryLocations {
             if last.last() >= index {
                 *last = EntryRun::new(last.first_index, index.previous(), last.batch);
             }
-            if last.is_extended_by(index, batch) {
+            if last.is_next_entry(index, batch) {
                 last.count += 1;
                 return;
             }
@@ -90,8 +90,10 @@ impl EntryLocations {
             at += usize::from(front.is_some());
         }
         match at.checked_sub(1).and_then(|previous| self.entry_runs.get_mut(previous)) {
-            Some(previous) if previous.is_extended_by(index, batch) => previous.count += 1,
-            _ => self.entry_runs.insert(at, EntryRun { first_index: index, count: 1, batch }),
+            Some(previous) if previous.is_next_entry(index, batch) => previous.count += 1,
+            _ => {
+                self.entry_runs.insert(at, EntryRun { first_index: index, count: 1, batch });
+            }
         }
         before.map(|run| run.batch)
     }
@@ -110,13 +112,17 @@ impl EntryLocations {
     }
 
     /// Returns the last entry after `index` that is stored in one of `batches`.
-    pub(super) fn last_within(&self, batches: Range<BatchNumber>, index: Index) -> Option<Index> {
+    pub(super) fn last_entry_in_batches(
+        &self,
+        batches: Range<BatchNumber>,
+        index: Index,
+    ) -> Option<Index> {
         let later_runs = self.entry_runs.iter().rev().take_while(|run| run.last() > index);
         later_runs.into_iter().find(|run| batches.contains(&run.batch)).map(EntryRun::last)
     }
 
     /// Returns the earliest batch that contains an entry at or after `index`.
-    pub(super) fn first_batch_from(&self, index: Index) -> Option<BatchNumber> {
+    pub(super) fn earliest_batch_from_index(&self, index: Index) -> Option<BatchNumber> {
         let mut batches = self.entry_runs_from(index).map(|run| run.batch);
         if self.has_rewrites { batches.min() } else { batches.next() }
     }
@@ -137,12 +143,12 @@ mod tests {
     const INDEX_MAX: Index = Index(u64::MAX);
 
     /// Returns the first index, last index and batch of each run of entries.
-    fn run_tuples(locations: &EntryLocations) -> Vec<(u64, u64, u64)> {
+    fn entry_ranges_as_tuples(locations: &EntryLocations) -> Vec<(u64, u64, u64)> {
         let runs = locations.entry_runs.iter();
         runs.map(|run| (run.first_index.0, run.last().0, run.batch.0)).collect()
     }
 
-    fn locations_from(entries: &[(u64, u64)]) -> EntryLocations {
+    fn build_entry_locations(entries: &[(u64, u64)]) -> EntryLocations {
         let mut locations = EntryLocations::default();
         for &(index, batch) in entries {
             locations.append(Index(index), BatchNumber(batch));
@@ -152,26 +158,27 @@ mod tests {
 
     #[test]
     fn consecutive_entries_of_a_batch_are_one_run() {
-        let locations = locations_from(&[(1, 7), (2, 7), (3, 8), (4, 8)]);
-        assert_eq!(run_tuples(&locations), [(1, 2, 7), (3, 4, 8)]);
+        let locations = build_entry_locations(&[(1, 7), (2, 7), (3, 8), (4, 8)]);
+        assert_eq!(entry_ranges_as_tuples(&locations), [(1, 2, 7), (3, 4, 8)]);
     }
 
     #[test]
     fn an_entry_replaces_what_follows() {
-        let mut locations = locations_from(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
+        let mut locations = build_entry_locations(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
         locations.append(Index(2), BatchNumber(9));
-        assert_eq!(run_tuples(&locations), [(1, 1, 7), (2, 2, 9)]);
+        assert_eq!(entry_ranges_as_tuples(&locations), [(1, 1, 7), (2, 2, 9)]);
     }
 
     #[test]
     fn a_rewritten_entry_leaves_its_neighbours_where_they_are() {
-        let mut locations = locations_from(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
+        let mut locations = build_entry_locations(&[(1, 7), (2, 7), (3, 7), (4, 8)]);
         assert_eq!(locations.relocate(Index(2), BatchNumber(9)), Some(BatchNumber(7)));
-        assert_eq!(run_tuples(&locations), [(1, 1, 7), (2, 2, 9), (3, 3, 7), (4, 4, 8)]);
+        let expected = [(1, 1, 7), (2, 2, 9), (3, 3, 7), (4, 4, 8)];
+        assert_eq!(entry_ranges_as_tuples(&locations), expected);
         assert_eq!(locations.relocate(Index(3), BatchNumber(9)), Some(BatchNumber(7)));
-        assert_eq!(run_tuples(&locations), [(1, 1, 7), (2, 3, 9), (4, 4, 8)]);
+        assert_eq!(entry_ranges_as_tuples(&locations), [(1, 1, 7), (2, 3, 9), (4, 4, 8)]);
         locations.forget_before(BatchNumber(8));
-        assert_eq!(run_tuples(&locations), [(2, 3, 9), (4, 4, 8)]);
+        assert_eq!(entry_ranges_as_tuples(&locations), [(2, 3, 9), (4, 4, 8)]);
     }
 
     #[test]
@@ -207,7 +214,7 @@ mod tests {
             let batches = BatchNumber(batch.0.saturating_sub(5))..BatchNumber(batch.0);
             let mut after = map.range(any.next()..).filter(|(_, at)| batches.contains(*at));
             let last = after.next_back().map(|(&index, _)| index);
-            assert_eq!(locations.last_within(batches, any), last, "step {step}");
+            assert_eq!(locations.last_entry_in_batches(batches, any), last, "step {step}");
             assert_eq!(locations.entry_runs_from(INDEX_MAX).count(), 0);
         }
     }

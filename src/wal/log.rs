@@ -11,7 +11,7 @@ use super::pool::{SPARES_MAX, SegmentPool, WritePosition};
 use super::read_span::Extent;
 use super::record::{GroupRecord, Record};
 use super::segment::SegmentHeader;
-use super::segment_index::{PinningGroup, SegmentIndex};
+use super::segment_index::{GroupPinningOldestSegment, SegmentIndex};
 use super::window::InFlightWrites;
 use super::{
     BATCH_BYTES_MAX, BLOCK, BatchNumber, EntryRecord, HardStateRecord, LogConfig, LogState,
@@ -33,7 +33,7 @@ pub struct SegmentWrite {
 
 /// The writing side of a core's log.
 ///
-/// *In*: `stage_*` (records, in the order of replay), `write_completed`, `segment_ready`, `segment_failed`, `trim`.
+/// *In*: `stage_*` (records, in the order of replay), `write_completed`, `segment_ready`, `segment_creation_failed`, `trim`.
 /// *Out*: `seal_batch`, `seal_closing_batch` (writes), `segments_to_create` (files). *Reading*: `begin_read`, `end_read` (entries). The
 /// rest are queries. Once per event-loop turn: stage, then `seal_batch` until nothing is staged or it returns nothing, then
 /// `segments_to_create`.
@@ -41,25 +41,25 @@ pub struct SegmentWrite {
 pub struct Log {
     config: LogConfig,
     /// This process's restart counter, written into the log's headers. Higher than any found on disk.
-    process_run: u32,
+    restart_count: u32,
     /// The IDs of the damaged log ranges that recovery found, for the data-loss records that report them.
-    known_losses: Vec<DamageId>,
+    damage_ids: Vec<DamageId>,
     /// The in-memory index of all records that are in a batch. Excludes the records buffered for the next batch.
     index: SegmentIndex,
     /// The records that are buffered in memory for the next batches, in order.
     staged_records: Vec<GroupRecord>,
     staged_bytes: usize,
-    /// The number of staged records that are rewritten entries.
-    staged_copies: usize,
+    /// How many of the records waiting to be written are copies of old entries, made to free their segment.
+    staged_entry_copy_count: usize,
     /// A reusable buffer for the records of a segment's first batch.
-    preamble_buffer: Vec<GroupRecord>,
+    segment_preamble_buffer: Vec<GroupRecord>,
     /// The position of the next batch, or `None` before the first segment.
     write_head: Option<WriteHead>,
     /// The sequence number of the next segment. Higher than any found on disk.
     next_sequence: u64,
     /// The header checksum of the last batch issued.
     last_crc: u32,
-    /// The highest batch that the last issued batch's header reports as durable. Always below that batch's own number.
+    /// Each batch's header names the highest earlier batch that was durable. This is that value in the newest header.
     logged_durable_upto: BatchNumber,
     /// The last issued batch with new records, as opposed to those repeated at the start of each segment.
     last_data_batch: BatchNumber,
@@ -95,13 +95,13 @@ impl Log {
         assert!(config.segment_bytes.is_multiple_of(BLOCK as u64), "{config:?}");
         let mut log = Self {
             config,
-            process_run: recovered.process_run + u32::from(!is_planted(PlantedBug::RunReused)),
-            known_losses: recovered.known_losses,
+            restart_count: recovered.restart_count + u32::from(!is_planted(PlantedBug::RunReused)),
+            damage_ids: recovered.damage_ids,
             index: recovered.segment_index,
             staged_records: Vec::new(),
             staged_bytes: 0,
-            staged_copies: 0,
-            preamble_buffer: Vec::new(),
+            staged_entry_copy_count: 0,
+            segment_preamble_buffer: Vec::new(),
             write_head: recovered.write_head,
             next_sequence: recovered.next_sequence,
             last_crc: recovered.last_crc,
@@ -119,35 +119,35 @@ impl Log {
 
     /// Stages a group's hard state.
     pub fn stage_hard_state(&mut self, group: GroupId, record: HardStateRecord) {
-        self.stage(group, Record::HardState(record));
+        self.stage_record(group, Record::HardState(record));
     }
 
     /// Stages an entry. If its index is already in the log, it replaces that entry and all later ones.
     pub fn stage_entry(&mut self, group: GroupId, record: EntryRecord) {
-        self.stage(group, Record::Entry(record));
+        self.stage_record(group, Record::Entry(record));
     }
 
     /// Stages a copy of an entry that is already in the log, so that the entry no longer pins its old segment. The
     /// entry must be current: committed, or not replaced by a staged record.
     pub fn stage_entry_copy(&mut self, group: GroupId, record: EntryRecord) {
-        self.stage(group, Record::EntryCopy(record));
+        self.stage_record(group, Record::EntryCopy(record));
     }
 
     /// Stages the reset of a group's log after an installed snapshot, which drops all its entries.
     pub fn stage_reset(&mut self, group: GroupId, mark: SnapshotPosition) {
-        self.stage(group, Record::Reset(mark));
+        self.stage_record(group, Record::Reset(mark));
     }
 
     /// Stages that a group has left this node: its entries are dropped, and its snapshots may be removed once the
     /// record is durable. Its hard state is kept, so that a returning replica cannot vote twice in a term. A reset,
     /// even at index 0, readmits the group, marked as possibly missing entries until [`Self::stage_loss_repaired`].
     pub fn stage_group_retirement(&mut self, group: GroupId) {
-        self.stage(group, Record::GroupRetired);
+        self.stage_record(group, Record::GroupRetired);
     }
 
-    /// Stops repeating the state of groups that have left this node at the start of each segment, where it would
-    /// accumulate forever. Applies once their retirement is sealed. Their votes and data-loss records are lost with the
-    /// old segments, so the caller must start a returning group afresh.
+    /// Stops copying the Raft state of groups that have left this node into each new segment, where it would pile up
+    /// forever. Takes effect once their removal is in a sealed batch. Their votes and data-loss records then vanish
+    /// with the old segments, so the caller must start a returning group afresh.
     pub fn forget_retired_groups(&mut self) {
         self.index.forget_retired_groups();
     }
@@ -155,23 +155,23 @@ impl Log {
     /// Stages a record that the group's replica may have lost data. Every new segment repeats the record until
     /// [`Self::stage_loss_repaired`].
     pub fn stage_data_loss(&mut self, group: GroupId, record: LossRecord) {
-        // Write one record per known damaged range, so that a later recovery can distinguish it from new damage.
-        let known_loss = LossRecord { resume_after: Index(u64::MAX), ..record };
-        for loss in self.known_losses.clone() {
-            self.stage(group, Record::DataLoss(known_loss, loss));
+        // Record each damaged part of the log that is already known, so that a restart does not take it for new damage.
+        let known_loss = LossRecord { resume_after_index: Index(u64::MAX), ..record };
+        for loss in self.damage_ids.clone() {
+            self.stage_record(group, Record::DataLoss(known_loss, loss));
         }
-        self.stage(group, Record::DataLoss(record, DamageId::NONE));
+        self.stage_record(group, Record::DataLoss(record, DamageId::NONE));
     }
 
     /// Stages a record that the group's replica has recovered from possible data loss.
     pub fn stage_loss_repaired(&mut self, group: GroupId) {
-        self.stage(group, Record::LossRepaired);
+        self.stage_record(group, Record::LossRepaired);
     }
 
-    pub(super) fn stage(&mut self, group: GroupId, record: Record) {
+    pub(super) fn stage_record(&mut self, group: GroupId, record: Record) {
         let record = GroupRecord { group, record };
         self.staged_bytes += record.length();
-        self.staged_copies += usize::from(record.is_copy());
+        self.staged_entry_copy_count += usize::from(record.is_entry_copy());
         self.staged_records.push(record);
     }
 
@@ -185,9 +185,9 @@ impl Log {
         !self.staged_records.is_empty()
     }
 
-    /// Whether rewritten entries wait for the next batch. Their old segment stays in use until they are in a batch.
-    pub fn has_staged_copies(&self) -> bool {
-        self.staged_copies > 0
+    /// Whether entries that are being copied out of an old segment still await a batch. Until then, it cannot be freed.
+    pub fn has_staged_entry_copies(&self) -> bool {
+        self.staged_entry_copy_count > 0
     }
 
     /// Encodes staged records as one batch and appends its write to `writes`, preceded by the header write of a new
@@ -211,33 +211,34 @@ impl Log {
         }
         let mut staged = std::mem::take(&mut self.staged_records);
         self.index_batch(&staged[..count], length);
-        let number = self.issue_batch(Vec::with_capacity(length), &staged[..count], writes);
+        let number = self.queue_batch_write(Vec::with_capacity(length), &staged[..count], writes);
         // Reads rely on the byte range recorded in the segment index, so the write must have exactly that length.
         let written = writes.last().map(|write| write.bytes.len());
         assert_eq!(written, Some(length), "batch {number} differs from its extent");
         self.last_data_batch = number;
         for record in staged.drain(..count) {
             self.staged_bytes -= record.length();
-            self.staged_copies -= usize::from(record.is_copy());
+            self.staged_entry_copy_count -= usize::from(record.is_entry_copy());
         }
         self.staged_records = staged;
         if self.staged_records.is_empty() {
-            assert_eq!((self.staged_bytes, self.staged_copies), (0, 0), "counted, but not staged");
+            let counted = (self.staged_bytes, self.staged_entry_copy_count);
+            assert_eq!(counted, (0, 0), "counted, but not staged");
         }
         Some(number)
     }
 
     /// Writes an empty batch to record that all earlier batches are durable, if needed. Call it when the log has been
     /// idle for a while: until then, damage to the last batch is indistinguishable from a torn write.
-    pub fn seal_closing_batch(&mut self, writes: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
-        if !self.needs_closing_batch() || !self.ensure_space(BLOCK, writes) {
+    pub fn seal_closing_batch(&mut self, out: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
+        if !self.needs_closing_batch() || !self.ensure_space(BLOCK, out) {
             return None;
         }
-        Some(self.issue_batch(Vec::with_capacity(BLOCK), &[], writes))
+        Some(self.queue_batch_write(Vec::with_capacity(BLOCK), &[], out))
     }
 
-    /// Whether [`Self::seal_closing_batch`] is due: no write is in flight, and no batch header yet marks the last non-empty
-    /// batch as durable.
+    /// Whether to write an empty batch ([`Self::seal_closing_batch`]) whose header records that the last data is
+    /// durable. True if no write is in flight and no header records that yet.
     pub fn needs_closing_batch(&self) -> bool {
         self.write_window.durable_upto() == self.write_window.last_issued()
             && self.logged_durable_upto < self.last_data_batch
@@ -262,9 +263,9 @@ impl Log {
         self.write_window.durable_upto()
     }
 
-    /// Returns the batch number to store in the [`super::EndMark`]: [`Self::durable_batch`], but ignoring trailing
-    /// empty batches, whose loss is harmless.
-    pub fn durable_data_batch(&self) -> BatchNumber {
+    /// Returns the last durable batch that holds data, for storing in the [`super::EndMark`]. Unlike
+    /// [`Self::durable_batch`], it ignores trailing empty batches, whose loss is harmless.
+    pub fn last_durable_data_batch(&self) -> BatchNumber {
         self.write_window.durable_upto().min(self.last_data_batch)
     }
 
@@ -310,8 +311,8 @@ impl Log {
     ///
     /// # Panics
     /// If the segment was not requested.
-    pub fn segment_failed(&mut self, segment: SegmentId) {
-        self.spare_pool.segment_failed(segment);
+    pub fn segment_creation_failed(&mut self, segment: SegmentId) {
+        self.spare_pool.segment_creation_failed(segment);
     }
 
     /// Returns a spare segment to delete because disk space is short. Never returns the last spare.
@@ -331,26 +332,27 @@ impl Log {
 
     /// Returns a spare segment to delete, if the log has more than `files_max` files plus the usual spares.
     pub fn discard_excess_spare(&mut self, files_max: u64) -> Option<SegmentId> {
-        self.spare_pool.discard_spare(self.spares_allowed(files_max))
+        self.spare_pool.discard_spare(self.allowed_spare_count(files_max))
     }
 
-    /// Whether surplus segments wait only for a batch that records their release ([`Self::seal_release_batch`]) before
-    /// [`Self::discard_excess_spare`] can return them for deletion.
+    /// Whether there are surplus segment files that cannot be deleted until the log records that they are unused.
+    /// [`Self::seal_release_batch`] records that, and [`Self::discard_excess_spare`] then returns them.
     pub fn has_excess_released_segments(&self, files_max: u64) -> bool {
-        self.spare_pool.has_unrecorded_release(self.write_window.last_issued())
-            && self.spare_pool.unused_count() > self.spares_allowed(files_max)
+        self.spare_pool.has_unlogged_segment_release(self.write_window.last_issued())
+            && self.spare_pool.unused_count() > self.allowed_spare_count(files_max)
     }
 
     /// Writes an empty batch if the log is idle. Released segments become spares once that batch is durable.
     pub fn seal_release_batch(&mut self, writes: &mut Vec<SegmentWrite>) -> Option<BatchNumber> {
         let is_idle = self.in_flight() == 0 && !self.has_staged();
         (is_idle && self.ensure_space(BLOCK + RESERVED_TAIL_BYTES, writes))
-            .then(|| self.issue_batch(Vec::with_capacity(BLOCK), &[], writes))
+            .then(|| self.queue_batch_write(Vec::with_capacity(BLOCK), &[], writes))
     }
 
-    fn spares_allowed(&self, files_max: u64) -> usize {
+    fn allowed_spare_count(&self, files_max: u64) -> usize {
         let spares = files_max.saturating_sub(self.live_segments() as u64);
-        // A segment file being created counts as a spare: it has its full size, and an idle log zeroes it slowly.
+        // Allow one spare less while a segment file is being created: it already has its full size on disk, and zeroing
+        // it takes long while the log is idle.
         let base = SPARES_MAX - u64::from(self.spare_pool.requested_segment().is_some());
         usize::try_from(spares.saturating_add(base)).unwrap_or(usize::MAX)
     }
@@ -388,9 +390,9 @@ impl Log {
         self.index.segments.len()
     }
 
-    /// Appends the groups whose entries keep the oldest segment in use, in order: a snapshot of each
-    /// would free it, and so would writing the entries again.
-    pub fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
+    /// Adds to `out`, in order, the groups that still need entries in the oldest segment. The segment can be freed once
+    /// each of them has taken a snapshot or has had those entries rewritten.
+    pub fn groups_pinning_oldest(&self, out: &mut Vec<GroupPinningOldestSegment>) {
         self.index.groups_pinning_oldest(out);
     }
 
@@ -435,20 +437,20 @@ impl Log {
         let header = SegmentHeader {
             owner: self.config.owner,
             sequence: self.next_sequence,
-            salt: self.config.salt(self.next_sequence, self.process_run),
+            salt: self.config.salt(self.next_sequence, self.restart_count),
             first_batch: self.write_window.last_issued().next(),
-            process_run: self.process_run,
+            restart_count: self.restart_count,
             durable_upto: self.write_window.durable_upto(),
         };
         self.next_sequence += 1;
-        let mut records = std::mem::take(&mut self.preamble_buffer);
+        let mut records = std::mem::take(&mut self.segment_preamble_buffer);
         self.index.build_preamble(&mut records);
         self.index.begin_segment(segment, header.first_batch, header.salt);
         self.write_head = Some(WriteHead { segment, salt: header.salt, offset: 0 });
 
         let mut bytes = Vec::with_capacity(BLOCK + batch::encoded_len(&records));
         header.encode(&mut bytes);
-        let preamble = self.issue_batch(bytes, &records, writes);
+        let preamble = self.queue_batch_write(bytes, &records, writes);
         assert_eq!(preamble, header.first_batch, "a segment's header names another batch");
         assert!(
             length <= self.segment_free_bytes(),
@@ -457,7 +459,7 @@ impl Log {
             records.len()
         );
         records.clear();
-        self.preamble_buffer = records;
+        self.segment_preamble_buffer = records;
         true
     }
 
@@ -467,14 +469,13 @@ impl Log {
         let offset = self.write_head.expect("room was made").offset;
         self.index.record_extent(number, Extent { offset, bytes });
         for record in records {
-            self.index
-                .apply_record(number, record)
-                .unwrap_or_else(|gap| panic!("staged out of order: {gap}"));
+            let applied = self.index.apply_record(number, record);
+            applied.unwrap_or_else(|gap| panic!("staged out of order: {gap}"));
         }
     }
 
     /// Encodes `records` as a batch at the end of `bytes`, and queues the buffer as the log's next write.
-    fn issue_batch(
+    fn queue_batch_write(
         &mut self,
         mut bytes: Vec<u8>,
         records: &[GroupRecord],
@@ -488,8 +489,8 @@ impl Log {
         let is_ordered = durable_upto < number && log_start <= number;
         assert!(is_ordered, "{log_start} {durable_upto} {number}");
         let head = self.write_head.as_mut().expect("room was made");
-        let (salt, process_run, prev_crc) = (head.salt, self.process_run, self.last_crc);
-        let header = BatchHeader { salt, number, durable_upto, log_start, process_run, prev_crc };
+        let (salt, restart_count, prev_crc) = (head.salt, self.restart_count, self.last_crc);
+        let header = BatchHeader { salt, number, durable_upto, log_start, restart_count, prev_crc };
         self.last_crc = batch::encode_batch(&mut bytes, &header, records);
         self.logged_durable_upto = durable_upto;
         let id = WriteId(number.0);
@@ -502,13 +503,13 @@ impl Log {
         number
     }
 
-    /// Writes an empty batch if a segment was released since the last batch, which makes that segment a spare. Every
-    /// segment reserves a block for this, so that the log can recover from a full disk.
+    /// A released segment can be reused only once a later batch records the release, so this writes an empty batch if
+    /// none has. Every segment reserves a block for it, so that the log can recover from a full disk.
     pub fn persist_segment_release(&mut self, writes: &mut Vec<SegmentWrite>) {
-        if self.spare_pool.has_unrecorded_release(self.write_window.last_issued())
+        if self.spare_pool.has_unlogged_segment_release(self.write_window.last_issued())
             && self.segment_free_bytes() >= BLOCK
         {
-            self.issue_batch(Vec::with_capacity(BLOCK), &[], writes);
+            self.queue_batch_write(Vec::with_capacity(BLOCK), &[], writes);
         }
     }
 

@@ -10,7 +10,7 @@ use super::field::{put_at, u32_at, u64_at};
 
 /// A shard map as stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MapFile {
+pub struct ShardMapFile {
     /// The cluster that the shard map belongs to.
     pub cluster: ClusterId,
     /// The shard map's epoch (its version number).
@@ -49,7 +49,7 @@ pub enum MapFileError {
     },
 }
 
-impl MapFile {
+impl ShardMapFile {
     /// Encodes the whole file.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; HEADER_BYTES];
@@ -58,7 +58,7 @@ impl MapFile {
         put_at(&mut bytes, AT_VERSION, &VERSION.to_le_bytes());
         put_at(&mut bytes, AT_CLUSTER, &self.cluster.0.to_le_bytes());
         put_at(&mut bytes, AT_EPOCH, &self.epoch.to_le_bytes());
-        put_at(&mut bytes, AT_LENGTH, &(self.map.len() as u64).to_le_bytes());
+        put_at(&mut bytes, AT_MAP_LENGTH, &(self.map.len() as u64).to_le_bytes());
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
         put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
         debug_assert_eq!(Self::decode(&bytes).as_ref(), Ok(self), "does not read back");
@@ -77,7 +77,7 @@ impl MapFile {
         if found != VERSION {
             return Err(MapFileError::UnknownVersion { found });
         }
-        let (found, said) = (bytes.len() - HEADER_BYTES, u64_at(bytes, AT_LENGTH));
+        let (found, said) = (bytes.len() - HEADER_BYTES, u64_at(bytes, AT_MAP_LENGTH));
         if found as u64 != said {
             return Err(MapFileError::WrongLength { found, said });
         }
@@ -105,22 +105,22 @@ const CRC_INPUT_START: usize = 12;
 const AT_VERSION: usize = 12;
 const AT_CLUSTER: usize = 16;
 const AT_EPOCH: usize = 24;
-const AT_LENGTH: usize = 32;
+const AT_MAP_LENGTH: usize = 32;
 const HEADER_BYTES: usize = 40;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn sample_file() -> MapFile {
-        MapFile { cluster: ClusterId(7), epoch: 9, map: (1..=24).collect() }
+    fn sample_file() -> ShardMapFile {
+        ShardMapFile { cluster: ClusterId(7), epoch: 9, map: (1..=24).collect() }
     }
 
     #[test]
     fn map_file_round_trips() {
         for map in [sample_file().map, Vec::new()] {
-            let file = MapFile { map, ..sample_file() };
-            assert_eq!(MapFile::decode(&file.encode()), Ok(file));
+            let file = ShardMapFile { map, ..sample_file() };
+            assert_eq!(ShardMapFile::decode(&file.encode()), Ok(file));
         }
     }
 
@@ -130,10 +130,10 @@ mod tests {
         for position in 0..good.len() {
             let mut bad = good.clone();
             bad[position] ^= 0x10;
-            assert!(MapFile::decode(&bad).is_err(), "{position}");
-            assert!(MapFile::decode(&good[..position]).is_err(), "{position}");
+            assert!(ShardMapFile::decode(&bad).is_err(), "{position}");
+            assert!(ShardMapFile::decode(&good[..position]).is_err(), "{position}");
         }
         let longer = [&good[..], &[0]].concat();
-        assert!(matches!(MapFile::decode(&longer), Err(MapFileError::WrongLength { .. })));
+        assert!(matches!(ShardMapFile::decode(&longer), Err(MapFileError::WrongLength { .. })));
     }
 }

@@ -7,20 +7,20 @@ use super::EntryRecord;
 pub struct PayloadBudget {
     /// How many more bytes of entry payloads recovery may keep in memory before it starts to shrink entries.
     remaining_bytes: u64,
-    shrink_entry: fn(&mut EntryRecord),
+    shrink_over_budget_entry: fn(&mut EntryRecord),
 }
 
 impl PayloadBudget {
-    /// Keeps the first `remaining_bytes` of payloads. Each later entry passes through `shrink_entry`, which may change its kind and
-    /// its payload.
-    pub const fn new(remaining_bytes: u64, shrink_entry: fn(&mut EntryRecord)) -> Self {
-        Self { remaining_bytes, shrink_entry }
+    /// Creates a budget under which recovery keeps `remaining_bytes` of entry payloads in memory. Once it is used up,
+    /// each further entry is passed to `shrink_over_budget_entry`, which may replace its kind and payload.
+    pub const fn new(remaining_bytes: u64, shrink_over_budget_entry: fn(&mut EntryRecord)) -> Self {
+        Self { remaining_bytes, shrink_over_budget_entry }
     }
 
     pub(super) fn charge_entry(&mut self, entry: &mut EntryRecord) {
         self.remaining_bytes = self.remaining_bytes.saturating_sub(entry.payload.len() as u64);
         if self.remaining_bytes == 0 {
-            (self.shrink_entry)(entry);
+            (self.shrink_over_budget_entry)(entry);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Bugs planted in the log, for the tests to find (`base::planted`).
 //!
-//! Skipping the check of a batch's process run is not planted, because it has no effect: the chained header checksum
-//! covers the run, so a batch from an earlier run fails the chain check anyway.
+//! No bug skips the check of which process run wrote a batch, because that would have no effect: the chained header
+//! checksum covers the run's ID, so a batch from before a restart fails that check anyway.
 
 sunstar_base::planted_bugs! {
     /// A batch counts as durable when its own write completes, even if earlier writes are in flight.
@@ -36,7 +36,7 @@ sunstar_base::planted_bugs! {
     ChainUnchecked,
     /// Damaged durable batches are truncated like a torn write.
     DamageCutOff,
-    /// The end mark is ignored: a log whose last batches are gone passes for one that ended earlier.
+    /// Recovery ignores the file that records where the log ends, so the loss of the last batches goes unnoticed.
     TailLossUnnoticed,
     /// Recovery keeps the entries that follow a lost entry.
     HolesIgnored,

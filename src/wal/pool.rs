@@ -49,7 +49,7 @@ pub(super) struct SegmentPool {
     pending_creation: Option<(SegmentId, WritePosition)>,
     /// An estimate of the log bytes written while one segment file is created, used to request files early enough. It
     /// is the last measurement, but at least half the previous estimate.
-    creation_lag_bytes: u64,
+    bytes_logged_during_creation: u64,
     /// The ID of the next segment file to create. All completed files have lower IDs.
     next_id: u32,
     /// The minimum number of spares since the last `discard_idle_spare`, i.e. how many stayed unused.
@@ -108,8 +108,8 @@ impl SegmentPool {
         }
     }
 
-    /// Whether a segment is no longer needed, but cannot be reused because no batch up to `issued` records that.
-    pub(super) fn has_unrecorded_release(&self, issued: BatchNumber) -> bool {
+    /// Whether a freed segment cannot be reused yet, because no log batch up to `issued` records that it was freed.
+    pub(super) fn has_unlogged_segment_release(&self, issued: BatchNumber) -> bool {
         self.released_segments.back().is_some_and(|(_, recorded_in)| *recorded_in > issued)
     }
 
@@ -127,7 +127,8 @@ impl SegmentPool {
     fn is_running_low(&self, at: WritePosition) -> bool {
         let spares = self.unused_count() as u64;
         let ahead = at.free_bytes + spares * at.segment_bytes;
-        let wanted = at.segment_bytes + at.segment_bytes / 2 + 2 * self.creation_lag_bytes;
+        let wanted =
+            at.segment_bytes + at.segment_bytes / 2 + 2 * self.bytes_logged_during_creation;
         self.spares.is_empty() || (spares < SPARES_MAX && ahead < wanted)
     }
 
@@ -138,13 +139,14 @@ impl SegmentPool {
     /// Adds a newly created segment file to the spare segments.
     pub(super) fn segment_ready(&mut self, segment: SegmentId, at: WritePosition) {
         let since = self.take_pending_creation(segment);
-        self.creation_lag_bytes = at.bytes_since(since).max(self.creation_lag_bytes / 2);
+        self.bytes_logged_during_creation =
+            at.bytes_since(since).max(self.bytes_logged_during_creation / 2);
         self.next_id += 1;
         self.spares.push_back(segment);
     }
 
     /// Records that the requested segment file could not be created, so that it is requested again.
-    pub(super) fn segment_failed(&mut self, segment: SegmentId) {
+    pub(super) fn segment_creation_failed(&mut self, segment: SegmentId) {
         self.take_pending_creation(segment);
     }
 
@@ -188,7 +190,7 @@ mod tests {
         pool.segment_ready(SegmentId(0), write_position(1, SEGMENT_BYTES / 2));
         assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), Some(SegmentId(1)));
         pool.segment_ready(SegmentId(1), write_position(1, SEGMENT_BYTES / 2));
-        // The second file was created instantly, which halves the estimate of the bytes logged during a file's creation.
+        // The second file was ready at once, so the pool halves its estimate of the bytes logged while it waits for one.
         assert_eq!(pool.replenish(write_position(1, SEGMENT_BYTES / 2)), None);
         assert_eq!(pool.replenish(write_position(1, 0)), None);
         assert_eq!(pool.take_spare(), Some(SegmentId(0)));
@@ -247,7 +249,7 @@ mod tests {
     fn a_file_that_could_not_be_made_is_asked_for_again() {
         let mut pool = SegmentPool::new(VecDeque::new(), 0);
         assert_eq!(pool.replenish(write_position(0, 0)), Some(SegmentId(0)));
-        pool.segment_failed(SegmentId(0));
+        pool.segment_creation_failed(SegmentId(0));
         assert_eq!(pool.requested_segment(), None);
         assert_eq!(pool.replenish(write_position(0, 0)), Some(SegmentId(0)));
     }

@@ -14,7 +14,7 @@ use super::{BLOCK, BatchNumber, EntryRecord, LogError, SegmentId};
 
 /// A byte range of a segment to read entries from. Pins the segment until [`super::Log::end_read`].
 #[derive(Debug)]
-pub struct ReadSpan {
+pub struct SegmentReadRange {
     /// The segment file to read.
     pub segment: SegmentId,
     /// The offset in the file; a multiple of [`BLOCK`].
@@ -43,7 +43,7 @@ pub(super) struct Extent {
     pub(super) bytes: usize,
 }
 
-impl ReadSpan {
+impl SegmentReadRange {
     /// Creates a read of one batch's byte range in `segment`.
     pub(super) fn new(
         segment: SegmentId,
@@ -57,7 +57,8 @@ impl ReadSpan {
         Self { segment, offset, length, salt, wanted_entries }
     }
 
-    /// Extends the read by entries in its last batch or a later one, within `bytes_max`. Returns whether it did.
+    /// Adds `entry_run` to this disk read, if it is in the read's last batch, or in a later one within `bytes_max`.
+    /// Returns whether it did.
     pub(super) fn extend(
         &mut self,
         segment: SegmentId,
@@ -164,7 +165,7 @@ pub(super) struct BatchExtents {
 #[derive(Clone, Copy, Debug)]
 struct PackedExtent {
     /// The batch's number, relative to the segment's first batch.
-    batch: u32,
+    relative_batch_number: u32,
     first_block: u32,
     block_count: u32,
 }
@@ -174,13 +175,13 @@ impl BatchExtents {
     pub(super) fn push(&mut self, first: BatchNumber, number: BatchNumber, extent: Extent) {
         let small = |value: u64| u32::try_from(value).expect("within a segment");
         self.batches.push(PackedExtent {
-            batch: small(number.0 - first.0),
+            relative_batch_number: small(number.0 - first.0),
             first_block: small(extent.offset / BLOCK as u64),
             block_count: small(extent.bytes as u64 / BLOCK as u64),
         });
     }
 
-    pub(super) fn end_offset(&self) -> u64 {
+    pub(super) fn last_batch_end_offset(&self) -> u64 {
         let end = |line: &PackedExtent| {
             (u64::from(line.first_block) + u64::from(line.block_count)) * BLOCK as u64
         };
@@ -190,7 +191,8 @@ impl BatchExtents {
     /// Returns the position of batch `number`. `first` is the segment's first batch.
     pub(super) fn find(&self, first: BatchNumber, number: BatchNumber) -> Option<Extent> {
         let wanted = number.0.checked_sub(first.0)?;
-        let at = self.batches.binary_search_by_key(&wanted, |line| u64::from(line.batch)).ok()?;
+        let number_of = |batch: &PackedExtent| u64::from(batch.relative_batch_number);
+        let at = self.batches.binary_search_by_key(&wanted, number_of).ok()?;
         let PackedExtent { first_block, block_count, .. } = self.batches[at];
         let bytes = block_count as usize * BLOCK;
         Some(Extent { offset: u64::from(first_block) * BLOCK as u64, bytes })

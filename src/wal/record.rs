@@ -22,7 +22,7 @@ pub struct EntryRecord {
 }
 
 impl EntryRecord {
-    /// Whether the entry's kind is unknown to programs of the first cluster version, which must not read past it.
+    /// Whether this kind of entry was added after cluster version 1. Older releases must stop at it, not skip it.
     fn has_post_v1_kind(&self) -> bool {
         self.kind > LEGACY_ENTRY_KIND_MAX
     }
@@ -51,8 +51,8 @@ pub struct SnapshotPosition {
 pub struct LossRecord {
     /// The kind of data that may be lost: [`Self::LOST_ENTRIES`], [`Self::LOST_VOTES`] or [`Self::LOST_ALL`].
     pub kind: u8,
-    /// The index after which the group's log resumes. Later entries are dropped; `u64::MAX` drops none.
-    pub resume_after: Index,
+    /// The last log index to keep after the data loss. Later entries are dropped; `u64::MAX` keeps all.
+    pub resume_after_index: Index,
 }
 
 impl LossRecord {
@@ -63,9 +63,10 @@ impl LossRecord {
     /// The disk was blank, so any earlier state of the replica is lost.
     pub const LOST_ALL: u8 = 3;
 
-    /// Returns the data-loss record for a group that left this node: `before` if set, otherwise one for lost entries.
+    /// Returns the record to log when a replica is removed from this node, which discards entries that it acknowledged.
+    /// That is its existing record `before`, if any, or else a `LOST_ENTRIES` record.
     pub fn for_retired_group(before: Option<Self>) -> Option<Self> {
-        let entries = Self { kind: Self::LOST_ENTRIES, resume_after: Index(u64::MAX) };
+        let entries = Self { kind: Self::LOST_ENTRIES, resume_after_index: Index(u64::MAX) };
         before.or(Some(entries).filter(|_| !is_planted(PlantedBug::LeavesWithoutDoubt)))
     }
 }
@@ -85,10 +86,10 @@ pub(super) enum Record {
     HardState(HardStateRecord),
     /// Drops all of the group's entries. Its log restarts after the given snapshot position.
     Reset(SnapshotPosition),
-    /// An earlier reset, repeated in a segment's preamble. Drops entries only if the original reset record is lost.
+    /// A copy of an earlier `Reset` record at the start of a segment. It drops entries only if the original is lost.
     RepeatedReset(SnapshotPosition),
-    /// The group has left this node: its entries are dropped and its hard state stays. The next reset readmits the
-    /// group, still marked as having lost acknowledged entries.
+    /// The group's replica was removed from this node: its entries are dropped, but its term and vote are kept. If a
+    /// later reset record adds it back, it counts as having lost entries that it had acknowledged.
     GroupRetired,
     /// The replica may have lost data. The ID names the damaged log range, to distinguish it from later damage.
     DataLoss(LossRecord, DamageId),
@@ -101,7 +102,7 @@ impl GroupRecord {
         DESCRIPTOR_BYTES + self.payload().len()
     }
 
-    pub(super) fn is_copy(&self) -> bool {
+    pub(super) fn is_entry_copy(&self) -> bool {
         matches!(self.record, Record::EntryCopy(_))
     }
 
@@ -128,7 +129,7 @@ impl GroupRecord {
             Record::Reset(mark) => (KIND_RESET, mark.term, mark.index.0),
             Record::RepeatedReset(mark) => (KIND_REPEATED_RESET, mark.term, mark.index.0),
             Record::GroupRetired => (KIND_GROUP_RETIRED, Term(0), 0),
-            Record::DataLoss(doubt, _) => (KIND_DATA_LOSS, Term(0), doubt.resume_after.0),
+            Record::DataLoss(doubt, _) => (KIND_DATA_LOSS, Term(0), doubt.resume_after_index.0),
             Record::LossRepaired => (KIND_LOSS_REPAIRED, Term(0), 0),
         };
         let mut bytes = [0; DESCRIPTOR_BYTES];
@@ -192,7 +193,8 @@ impl RecordDescriptor<'_> {
             KIND_REPEATED_RESET => Record::RepeatedReset(self.snapshot_position()),
             KIND_GROUP_RETIRED => Record::GroupRetired,
             KIND_DATA_LOSS => {
-                let loss = LossRecord { kind: self.0[AT_ENTRY_KIND], resume_after: self.index() };
+                let loss =
+                    LossRecord { kind: self.0[AT_ENTRY_KIND], resume_after_index: self.index() };
                 Record::DataLoss(loss, DamageId(u64_at(self.0, AT_TIMESTAMP)))
             }
             KIND_LOSS_REPAIRED => Record::LossRepaired,
@@ -270,6 +272,6 @@ const KIND_LOSS_REPAIRED: u8 = 8;
 const KIND_POST_V1_ENTRY: u8 = 9;
 const KIND_POST_V1_ENTRY_COPY: u8 = 10;
 
-/// The highest entry kind that programs of the first cluster version know. They would truncate the log at a higher
-/// kind, so such entries use a record kind that those programs reject explicitly.
+/// The highest entry kind known to releases of cluster version 1. They would truncate the log at an unknown entry kind,
+/// so newer entries are stored under a new record kind, which makes them fail with an error instead.
 const LEGACY_ENTRY_KIND_MAX: u8 = 2;

@@ -6,7 +6,7 @@ use sunstar_base::collections::{ColdSort, VecMap};
 use sunstar_base::{GroupId, Index};
 
 use super::batch::{self, Batch};
-use super::batch_chain::{BatchChain, SalvageBounds};
+use super::batch_chain::{BatchChain, FirstRecoveryPassResult};
 use super::damage::{DamageId, DamagedRange};
 use super::log::WriteHead;
 use super::planted::{PlantedBug, is_planted};
@@ -21,7 +21,7 @@ use super::{
 ///
 /// 1. [`Self::inspect_header`] with the first block of every segment file;
 /// 2. [`Self::feed_segment`] with each whole file, sorted by the number that step 1 returned (blank files at any time);
-/// 3. if [`Self::salvage_pass`] returns another recovery, steps 1 and 2 again with that one;
+/// 3. if [`Self::second_pass_if_damaged`] returns another recovery, steps 1 and 2 again with that one;
 /// 4. [`Self::finish`].
 ///
 /// The caller ensures that files are of full length (one whose creation was cut short is removed first), and syncs each
@@ -37,22 +37,22 @@ pub struct Recovery {
     replayed_segments: Vec<SegmentId>,
     /// The chains of checksum-linked batches found so far.
     batch_chains: Vec<BatchChain>,
-    /// The highest durable batch, first needed batch and restart count in the headers seen so far. Even stale batches
-    /// give valid lower bounds.
-    watermarks: BatchWatermarks,
-    /// For each segment, the total size of the batches found after its checksum-linked sequence of batches ends.
-    unchained_batch_bytes: VecMap<SegmentId, u64>,
-    /// The `watermarks` from the first recovery pass. Set only in the second pass, which replays past damaged batches.
-    first_pass_watermarks: Option<BatchWatermarks>,
+    /// The highest values in any header so far of: the last durable batch, the log's first batch, and the restart
+    /// count. These never decrease, so even an outdated header gives a valid lower bound.
+    header_maxima: BatchHeaderMaxima,
+    /// For each segment, the bytes of the batches that lie beyond the point where its checksum chain breaks.
+    unreplayed_batch_bytes: VecMap<SegmentId, u64>,
+    /// How far the first recovery pass found the log to extend. Set only in the second, which skips over damage.
+    first_pass_maxima: Option<BatchHeaderMaxima>,
 }
 
-/// The highest values in any batch header of the durable batch, the first needed batch and the restart counter.
+/// The maxima, over all batch headers, of three fields: last durable batch, first needed batch, and restart count.
 #[derive(Clone, Copy, Debug, Default)]
-struct BatchWatermarks {
+struct BatchHeaderMaxima {
     durable_upto: BatchNumber,
     /// The first batch of the oldest segment still needed.
     log_start: BatchNumber,
-    process_run: u32,
+    restart_count: u32,
 }
 
 /// The result of recovering a core's log.
@@ -71,7 +71,7 @@ pub struct RecoveredLog {
     /// The damaged parts of the log.
     pub damage: Vec<DamagedRange>,
     /// Whether groups without any record in the log may also have lost data.
-    pub has_unknown_loss: bool,
+    pub has_lost_unknown_batches: bool,
 }
 
 /// The recovered state of one group.
@@ -88,7 +88,7 @@ pub struct RecoveredGroup {
     /// Whether hard states newer than `hard_state` may be lost.
     pub votes_lost: bool,
     /// Whether the group has left this node, which makes its remaining snapshots obsolete.
-    pub retired: bool,
+    pub is_retired: bool,
     /// The group's current entries, with consecutive indices. A snapshot may cover the first ones.
     pub entries: Vec<EntryRecord>,
 }
@@ -100,21 +100,21 @@ pub struct LogState {
     pub(super) write_head: Option<WriteHead>,
     pub(super) last_batch: BatchNumber,
     pub(super) last_crc: u32,
-    /// The highest batch recorded on disk as durable. Damage up to this batch is detectable.
+    /// The last batch that the disk itself records as durable. Up to it, damage can be told from an unfinished write.
     pub(super) logged_durable_upto: BatchNumber,
     /// The number of the log's last non-empty batch.
     pub(super) last_data_batch: BatchNumber,
     /// The highest restart counter found in the log's headers.
-    pub(super) process_run: u32,
+    pub(super) restart_count: u32,
     /// One more than the highest segment sequence number found.
     pub(super) next_sequence: u64,
     /// One more than the highest segment id found.
     pub(super) next_segment_id: u32,
     /// The IDs of the damaged log ranges that recovery found, for the data-loss records that are written next.
-    pub(super) known_losses: Vec<DamageId>,
+    pub(super) damage_ids: Vec<DamageId>,
     pub(super) spare_segments: VecDeque<SegmentId>,
-    /// Segments that the log no longer needs, but must not overwrite until a new batch records their release. The batch
-    /// that recorded it before may have been discarded by recovery.
+    /// Segments that are no longer needed, but may be reused only after a new batch has logged that they are free.
+    /// Recovery may have discarded the batch that first logged it.
     pub(super) released_segments: Vec<SegmentId>,
 }
 
@@ -139,11 +139,11 @@ impl RecoveredLog {
 }
 
 impl RecoveredGroup {
-    /// Returns the state of a group that has no surviving records, but whose votes may have been in unreadable batches.
-    /// `here` is whether the group is known to have a replica on this node; if not, only its votes matter.
+    /// Returns the state of a group that has no readable records, and may have lost its Raft votes to log damage. If
+    /// `here` is false, the group has no known replica on this node, and is marked as retired.
     #[must_use]
     pub fn with_votes_lost(here: bool) -> Self {
-        Self { votes_lost: true, retired: !here, ..Self::default() }
+        Self { votes_lost: true, is_retired: !here, ..Self::default() }
     }
 
     /// Returns the kind of `LossRecord` that covers both logged and newly found data loss, if any.
@@ -167,17 +167,17 @@ impl Recovery {
             headers: VecMap::new(),
             replayed_segments: Vec::new(),
             batch_chains: Vec::new(),
-            watermarks: BatchWatermarks::default(),
-            unchained_batch_bytes: VecMap::new(),
-            first_pass_watermarks: None,
+            header_maxima: BatchHeaderMaxima::default(),
+            unreplayed_batch_bytes: VecMap::new(),
+            first_pass_maxima: None,
         }
     }
 
-    /// Starts a recovery that reports damage if the log ends before the batch recorded in `mark`.
+    /// Starts a recovery that detects a lost log tail: the log must reach the batch that `mark` records as durable.
     pub fn with_end_mark(config: LogConfig, mark: &EndMark) -> Self {
         let mut recovery = Self::new(config);
         if !is_planted(PlantedBug::TailLossUnnoticed) {
-            recovery.watermarks.durable_upto = mark.durable_batch();
+            recovery.header_maxima.durable_upto = mark.durable_batch();
         }
         recovery
     }
@@ -188,18 +188,18 @@ impl Recovery {
         Self { payload_budget, ..self }
     }
 
-    /// Returns a second recovery pass if durable data is damaged, because reading past damage requires knowing the
-    /// durable end in advance. Returns `None` if the log is intact, or damaged at its very start.
+    /// If durable data is damaged, returns a `Recovery` that rereads the log and skips the damage. That needs the log's
+    /// durable end, which only the first pass finds. `None` if the log is intact, or damaged at its very start.
     #[must_use]
-    pub fn salvage_pass(&self) -> Option<Self> {
-        let first = self.first_segment().filter(|_| self.first_pass_watermarks.is_none())?;
+    pub fn second_pass_if_damaged(&self) -> Option<Self> {
+        let first = self.first_segment().filter(|_| self.first_pass_maxima.is_none())?;
         let chain = self.batch_chains.iter().find(|chain| chain.contains_segment(first))?;
         let damaged = chain.replay_error.is_none()
-            && chain.last_batch < self.watermarks.durable_upto
+            && chain.last_batch < self.header_maxima.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
         damaged.then(|| Self {
-            first_pass_watermarks: Some(self.watermarks),
-            watermarks: self.watermarks,
+            first_pass_maxima: Some(self.header_maxima),
+            header_maxima: self.header_maxima,
             payload_budget: self.payload_budget,
             ..Self::new(self.config)
         })
@@ -208,8 +208,8 @@ impl Recovery {
     /// Returns the log's first segment. If several segments start with the same batch number, the older ones were
     /// abandoned, so the newest is returned.
     fn first_segment(&self) -> Option<SegmentId> {
-        let begins =
-            |segment: &&SegmentId| self.headers[*segment].first_batch == self.watermarks.log_start;
+        let start = self.header_maxima.log_start;
+        let begins = |segment: &&SegmentId| self.headers[*segment].first_batch == start;
         self.replayed_segments.iter().rfind(begins).copied()
     }
 
@@ -232,8 +232,9 @@ impl Recovery {
         if let Some(other) = self.headers.iter().find_map(same) {
             return Err(LogError::DuplicateSegment { segment, other });
         }
-        self.watermarks.process_run = self.watermarks.process_run.max(header.process_run);
-        self.watermarks.durable_upto = self.watermarks.durable_upto.max(header.durable_upto);
+        let maxima = &mut self.header_maxima;
+        maxima.restart_count = maxima.restart_count.max(header.restart_count);
+        maxima.durable_upto = maxima.durable_upto.max(header.durable_upto);
         self.headers.insert(segment, header);
         Ok(Some(header.sequence))
     }
@@ -253,18 +254,18 @@ impl Recovery {
         let Some(&header) = self.headers.get(&segment) else {
             let is_blank = self.blank_segments.contains(&segment);
             assert!(is_blank, "{segment} fed before its head was inspected");
-            self.scan_unchained_batches(segment, None, bytes, 0);
+            self.scan_unreplayed_batches(segment, None, bytes, 0);
             return Ok(());
         };
         let previous = self.replayed_segments.last().map(|id| self.headers[id].sequence);
         assert!(previous < Some(header.sequence), "{segment} fed out of order");
         self.replayed_segments.push(segment);
-        if let Some(watermarks) = self.first_pass_watermarks {
-            self.salvage_segment(segment, &header, bytes, watermarks);
+        if let Some(maxima) = self.first_pass_maxima {
+            self.salvage_segment(segment, &header, bytes, maxima);
             return Ok(());
         }
         let end = self.replay(segment, &header, bytes);
-        self.scan_unchained_batches(segment, Some(&header), bytes, end);
+        self.scan_unreplayed_batches(segment, Some(&header), bytes, end);
         Ok(())
     }
 
@@ -273,15 +274,14 @@ impl Recovery {
         segment: SegmentId,
         header: &SegmentHeader,
         bytes: &[u8],
-        watermarks: BatchWatermarks,
+        maxima: BatchHeaderMaxima,
     ) {
         let newest = |first: BatchNumber| {
             let begins = self.headers.values().filter(|header| header.first_batch == first);
             begins.map(|header| header.sequence).max()
         };
-        if Some(header.sequence) < newest(watermarks.log_start)
-            || Some(header.sequence) < newest(header.first_batch)
-        {
+        let precedes = |first| Some(header.sequence) < newest(first);
+        if precedes(maxima.log_start) || precedes(header.first_batch) {
             return;
         }
         if self.batch_chains.is_empty() {
@@ -293,8 +293,9 @@ impl Recovery {
         let has_order = |order| self.headers.values().any(|header| header.sequence == order);
         let is_missing = before.is_some_and(|before| !(before..header.sequence).all(has_order));
         let behind = header.first_batch > chain.last_batch.next()
-            && header.first_batch <= watermarks.durable_upto;
-        // After losing its tail, the log resumes from its last intact batch, and may overwrite a segment of that tail.
+            && header.first_batch <= maxima.durable_upto;
+        // A gap need not be an error: a log that once lost its newest batches continued from the last intact one, and
+        // may have reused their segment. So check which batch this segment follows.
         let preamble = Batch::parse(&bytes[BLOCK..], header.salt);
         let follows_another = preamble.is_some_and(|it| it.header.prev_crc != chain.last_crc);
         if is_missing && behind && follows_another {
@@ -302,9 +303,9 @@ impl Recovery {
             return;
         }
         let later = self.headers.values().filter(|later| later.sequence > header.sequence);
-        let later_segments = later.map(|later| (later.first_batch, later.process_run)).collect();
+        let later_segments = later.map(|later| (later.first_batch, later.restart_count)).collect();
         chain.detect_damaged_next_batch(segment, header.salt, bytes, BLOCK);
-        let bounds = SalvageBounds { durable_upto: watermarks.durable_upto, later_segments };
+        let bounds = FirstRecoveryPassResult { durable_upto: maxima.durable_upto, later_segments };
         chain.salvage_segment(segment, header, bytes, &bounds);
     }
 
@@ -319,20 +320,19 @@ impl Recovery {
             }
             return BLOCK;
         };
-        let position =
-            self.batch_chains.iter().position(|chain| chain.is_followed_by(&first.header));
-        let chain = match position {
-            Some(position) => &mut self.batch_chains[position],
-            None => self.batch_chains.push_mut(BatchChain::new(self.payload_budget)),
+        let chains = &mut self.batch_chains;
+        let chain = match chains.iter().position(|chain| chain.is_valid_next_batch(&first.header)) {
+            Some(position) => &mut chains[position],
+            None => chains.push_mut(BatchChain::new(self.payload_budget)),
         };
-        let watermarks = &mut self.watermarks;
-        chain.replay_segment(segment, header, bytes, |batch| watermarks.observe_batch(batch));
+        let maxima = &mut self.header_maxima;
+        chain.replay_segment(segment, header, bytes, |batch| maxima.raise_from_batch_header(batch));
         let end = chain.write_head.expect("a strand that followed a segment ends in it").offset;
         usize::try_from(end).expect("an offset within bytes")
     }
 
-    /// Scans `bytes` from `offset` for batches that were not replayed, and updates `watermarks` from their headers.
-    fn scan_unchained_batches(
+    /// Scans `bytes` from `offset` for batches that were not replayed, and updates `header_maxima` from their headers.
+    fn scan_unreplayed_batches(
         &mut self,
         segment: SegmentId,
         header: Option<&SegmentHeader>,
@@ -340,30 +340,30 @@ impl Recovery {
         mut offset: usize,
     ) {
         while offset < bytes.len() {
-            let Some(batch) = self.parse_unchained_batch(header, &bytes[offset..]) else {
+            let Some(batch) = self.parse_batch_if_salt_matches(header, &bytes[offset..]) else {
                 offset += BLOCK;
                 continue;
             };
-            self.watermarks.observe_batch(&batch);
+            self.header_maxima.raise_from_batch_header(&batch);
             // Skip only one block of a partly overwritten batch, because another batch may start inside it.
             let whole = batch.payload_is_intact();
             let extent = if whole { batch.disk_bytes() } else { BLOCK };
-            *self.unchained_batch_bytes.entry(segment).or_default() += extent as u64;
+            *self.unreplayed_batch_bytes.entry(segment).or_default() += extent as u64;
             offset += extent;
         }
     }
 
-    /// Parses the batch at the start of `bytes`, if its salt belongs to this segment or to a newer one. A newer salt
-    /// means that the file was reused, but the write of its new header was lost.
-    fn parse_unchained_batch<'a>(
+    /// Parses the batch at the start of `bytes`, if its salt (a per-segment tag) is this segment's or a newer one's.
+    /// The latter means that the file was recycled as a new segment, whose header write was lost.
+    fn parse_batch_if_salt_matches<'a>(
         &self,
         header: Option<&SegmentHeader>,
         bytes: &'a [u8],
     ) -> Option<Batch<'a>> {
-        let (salt, run) = batch::peek_salt_and_run(bytes)?;
+        let (salt, run) = batch::peek_salt_and_restart_count(bytes)?;
         let belongs = header.is_some_and(|header| header.salt == salt);
         let later = || {
-            let order = self.config.sequence_from_salt(salt, run);
+            let order = self.config.segment_sequence_from_salt(salt, run);
             order.is_some_and(|order| header.is_none_or(|header| header.sequence < order))
         };
         if belongs || later() { Batch::parse(bytes, salt) } else { None }
@@ -374,20 +374,20 @@ impl Recovery {
     /// # Errors
     /// If anything that was durable is damaged or missing.
     pub fn finish(mut self) -> Result<RecoveredLog, LogError> {
-        if self.watermarks.log_start == BatchNumber(0) || self.first_batch_is_torn() {
+        if self.header_maxima.log_start == BatchNumber(0) || self.first_batch_is_torn() {
             return self.finish_empty_log();
         }
-        let mut chain = self.take_log_chain()?;
+        let mut chain = self.take_verified_batch_chain()?;
         self.record_tail_damage(&mut chain);
-        let (damage, has_unknown_loss) =
-            (std::mem::take(&mut chain.damage), chain.has_unknown_loss);
+        let (damage, has_lost_unknown_batches) =
+            (std::mem::take(&mut chain.damaged_ranges), chain.has_lost_unknown_batches);
         let groups = chain.take_groups();
-        flag_lost_votes(&mut chain.segment_index, &groups);
+        flag_groups_with_lost_votes(&mut chain.segment_index, &groups);
         let (batch_count, replayed_bytes) = (chain.batch_count, chain.replayed_bytes);
-        let known_losses = damage.iter().map(DamagedRange::loss_id).collect();
-        let torn = chain.write_head.and_then(|head| self.unchained_batch_bytes.get(&head.segment));
+        let damage_ids = damage.iter().map(DamagedRange::damage_id).collect();
+        let torn = chain.write_head.and_then(|head| self.unreplayed_batch_bytes.get(&head.segment));
         let torn_bytes = torn.copied().unwrap_or(0);
-        let log_state = LogState { known_losses, ..self.into_state(chain) };
+        let log_state = LogState { damage_ids, ..self.into_state(chain) };
         Ok(RecoveredLog {
             groups,
             log_state,
@@ -395,7 +395,7 @@ impl Recovery {
             replayed_bytes,
             torn_bytes,
             damage,
-            has_unknown_loss,
+            has_lost_unknown_batches,
         })
     }
 
@@ -404,7 +404,7 @@ impl Recovery {
     fn record_tail_damage(&self, chain: &mut BatchChain) {
         let head = chain.write_head.filter(|_| !is_planted(PlantedBug::DamageCutOff));
         let Some(WriteHead { segment, offset, .. }) = head else { return };
-        let upto = self.watermarks.durable_upto;
+        let upto = self.header_maxima.durable_upto;
         if chain.last_batch < upto {
             chain.mark_batches_lost(segment, offset, upto.0);
             chain.last_batch = upto;
@@ -421,28 +421,25 @@ impl Recovery {
         let first = BatchNumber(1);
         let is_first = |segment: &&SegmentId| self.headers[*segment].first_batch == first;
         let segment = self.replayed_segments.iter().rfind(is_first);
-        self.watermarks.log_start == first
-            && self.watermarks.durable_upto < first
-            && !segment.is_some_and(|&first| {
-                self.batch_chains.iter().any(|chain| chain.contains_segment(first))
-            })
+        let is_chained = |id| self.batch_chains.iter().any(|chain| chain.contains_segment(id));
+        self.header_maxima.log_start == first
+            && self.header_maxima.durable_upto < first
+            && !segment.is_some_and(|&id| is_chained(id))
     }
 
     /// Completes a recovery that found no batch: the log was never written, or is entirely lost.
     fn finish_empty_log(self) -> Result<RecoveredLog, LogError> {
         let start = BatchNumber(1);
-        if self.watermarks.durable_upto >= start {
+        if self.header_maxima.durable_upto >= start {
             return Err(LogError::MissingSegment { start });
         }
-        Ok(RecoveredLog {
-            log_state: self.into_state(BatchChain::default()),
-            ..RecoveredLog::default()
-        })
+        let log_state = self.into_state(BatchChain::default());
+        Ok(RecoveredLog { log_state, ..RecoveredLog::default() })
     }
 
     /// Takes the sequence of checksum-linked batches that is the current log, after checking that it is complete.
-    fn take_log_chain(&mut self) -> Result<BatchChain, LogError> {
-        let start = self.watermarks.log_start;
+    fn take_verified_batch_chain(&mut self) -> Result<BatchChain, LogError> {
+        let start = self.header_maxima.log_start;
         let first = self.first_segment().ok_or(LogError::MissingSegment { start })?;
         let position = self.batch_chains.iter().position(|chain| chain.contains_segment(first));
         let Some(position) = position else {
@@ -453,9 +450,9 @@ impl Recovery {
         if let Some(fault) = chain.replay_error {
             return Err(fault);
         }
-        let short = chain.last_batch < self.watermarks.durable_upto
+        let short = chain.last_batch < self.header_maxima.durable_upto
             && !is_planted(PlantedBug::DamageCutOff);
-        if short && self.first_pass_watermarks.is_none() {
+        if short && self.first_pass_maxima.is_none() {
             return Err(self.corruption_error(chain));
         }
         chain.last_released_indices = chain.segment_index.drop_segments_before(first);
@@ -483,16 +480,16 @@ impl Recovery {
         let is_released = |id: &SegmentId| order(id).is_some() && order(id) < start;
         let (released_segments, mut spares): (Vec<_>, Vec<_>) =
             all().filter(|&id| !chain.contains_segment(id)).partition(is_released);
-        // Reuse abandoned segments before blank ones, so that their stale batches are overwritten soon.
+        // Reuse previously written spare segments before blank ones, so that their stale data is overwritten soon.
         spares.cold_sort_by_key(|id| std::cmp::Reverse(order(id)));
         LogState {
             next_segment_id: all().map(|id| id.0 + 1).max().unwrap_or(0),
             next_sequence: self.headers.values().map(|it| it.sequence + 1).max().unwrap_or(0),
             spare_segments: spares.into(),
             released_segments,
-            process_run: self.watermarks.process_run,
-            logged_durable_upto: self.watermarks.durable_upto,
-            known_losses: Vec::new(),
+            restart_count: self.header_maxima.restart_count,
+            logged_durable_upto: self.header_maxima.durable_upto,
+            damage_ids: Vec::new(),
             last_batch: chain.last_batch,
             last_crc: chain.last_crc,
             last_data_batch: chain.last_data_batch,
@@ -502,21 +499,24 @@ impl Recovery {
     }
 }
 
-/// Makes the next segment's first batch flag each group that lost votes. That batch repeats their last known votes, and
-/// may be durable before the caller logs the loss. Without the flag, those votes would look current after a crash.
-fn flag_lost_votes(index: &mut SegmentIndex, groups: &BTreeMap<GroupId, RecoveredGroup>) {
+/// Records in the next segment's first batch which groups have lost votes. That batch repeats every group's last known
+/// vote, so after a crash before the caller logs the loss, an outdated vote would otherwise look current.
+fn flag_groups_with_lost_votes(
+    index: &mut SegmentIndex,
+    groups: &BTreeMap<GroupId, RecoveredGroup>,
+) {
     for (group, found) in groups.iter().filter(|(_, found)| found.votes_lost) {
         if let Some(state) = index.groups.get_mut(group) {
-            let resume_after = Index(u64::MAX);
-            state.data_loss = found.loss_kind().map(|kind| LossRecord { kind, resume_after });
+            let resume_after_index = Index(u64::MAX);
+            state.data_loss = found.loss_kind().map(|kind| LossRecord { kind, resume_after_index });
         }
     }
 }
 
-impl BatchWatermarks {
-    fn observe_batch(&mut self, batch: &Batch<'_>) {
+impl BatchHeaderMaxima {
+    fn raise_from_batch_header(&mut self, batch: &Batch<'_>) {
         self.durable_upto = self.durable_upto.max(batch.header.durable_upto);
         self.log_start = self.log_start.max(batch.header.log_start);
-        self.process_run = self.process_run.max(batch.header.process_run);
+        self.restart_count = self.restart_count.max(batch.header.restart_count);
     }
 }

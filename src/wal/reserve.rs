@@ -13,17 +13,17 @@ use super::{Log, SegmentId};
 
 const CREATE_RETRY_DELAY: Micros = Micros::from_secs(1);
 
-/// Decides when a log requests segments, and whether its disk is full. Its methods wrap the `Log` methods of the same
-/// names.
+/// Wraps the `Log` methods that deal with new segment files, to decide when to create one and whether the disk is full.
 #[derive(Debug, Default)]
 pub struct DiskReserve {
-    /// Whether the only spare segment could not be created. Cleared when a spare is ready or no longer needed.
+    /// Whether the log has no spare segment and failed to create one. Cleared once a spare is ready or not needed.
     is_full: bool,
     /// Whether a segment or snapshot ran out of disk space. Cleared when a segment is created or no longer needed.
     lacks_space: bool,
     /// When to ask for a segment again, after one could not be made.
-    retry_at: Option<Time>,
-    /// Whether a snapshot ran out of disk space. Until one succeeds, no segment is requested while a spare is left.
+    segment_retry_at: Option<Time>,
+    /// Whether a snapshot failed for lack of disk space. To leave it room, the log then creates no segment file while
+    /// it still has an unused one, until a snapshot succeeds.
     yields_to_snapshot: bool,
 }
 
@@ -48,8 +48,8 @@ impl DiskReserve {
 
     /// When [`Self::segments_to_create`] is to be called again, after a failure.
     #[inline]
-    pub fn retry_at(&self) -> Option<Time> {
-        self.retry_at
+    pub fn segment_retry_at(&self) -> Option<Time> {
+        self.segment_retry_at
     }
 
     /// Appends to `out` the IDs of the segment files that the caller must create now.
@@ -57,12 +57,12 @@ impl DiskReserve {
     pub fn segments_to_create(&mut self, log: &mut Log, now: Time, out: &mut Vec<SegmentId>) {
         // Skip the retry delay when the last spare is used up, so that a full disk is detected at once.
         let is_urgent = !self.is_full && !log.has_spare();
-        if !is_urgent && self.retry_at.is_some_and(|at| now < at) {
+        if !is_urgent && self.segment_retry_at.is_some_and(|at| now < at) {
             return;
         }
         // The disk no longer counts as full if a recycled segment has become available in the meantime.
         self.is_full &= !log.has_spare();
-        self.retry_at = None;
+        self.segment_retry_at = None;
         if !(self.yields_to_snapshot && log.has_spare()) {
             log.segments_to_create(out);
             self.lacks_space &= log.requested_segment().is_some();
@@ -70,18 +70,17 @@ impl DiskReserve {
     }
 
     /// Notes that a segment file could not be made.
-    pub fn segment_failed(&mut self, log: &mut Log, segment: SegmentId, now: Time) {
-        log.segment_failed(segment);
-        // The disk counts as full only if no spare segment is left, because extra spares are requested before they are
-        // needed.
+    pub fn segment_creation_failed(&mut self, log: &mut Log, segment: SegmentId, now: Time) {
+        log.segment_creation_failed(segment);
+        // Segments are created ahead of need, so a failure means a full disk only if the log has no spare one left.
         (self.is_full, self.lacks_space) = (!log.has_spare(), true);
-        self.retry_at = Some(now + CREATE_RETRY_DELAY);
+        self.segment_retry_at = Some(now + CREATE_RETRY_DELAY);
     }
 
     /// Records that a segment file is ready, which clears the disk-full state.
     pub fn segment_ready(&mut self, log: &mut Log, segment: SegmentId) {
         log.segment_ready(segment);
-        (self.is_full, self.lacks_space, self.retry_at) = (false, false, None);
+        (self.is_full, self.lacks_space, self.segment_retry_at) = (false, false, None);
     }
 
     /// Appends the spare segments to delete so that a snapshot of about `bytes` fits on the disk.
@@ -108,7 +107,11 @@ mod tests {
     use super::*;
     use crate::{LogConfig, LogOwner};
 
-    fn wanted_segment(reserve: &mut DiskReserve, log: &mut Log, now: Time) -> Option<SegmentId> {
+    fn next_segment_to_create(
+        reserve: &mut DiskReserve,
+        log: &mut Log,
+        now: Time,
+    ) -> Option<SegmentId> {
         let mut wanted = Vec::new();
         reserve.segments_to_create(log, now, &mut wanted);
         wanted.pop()
@@ -118,10 +121,12 @@ mod tests {
     fn log_short_of_space() -> (DiskReserve, Log) {
         let config = LogConfig { owner: LogOwner::default(), segment_bytes: 1 << 20, seed: 1 };
         let (mut reserve, mut log) = (DiskReserve::default(), Log::new(config));
-        let first = wanted_segment(&mut reserve, &mut log, Time(0)).expect("a first segment");
+        let first =
+            next_segment_to_create(&mut reserve, &mut log, Time(0)).expect("a first segment");
         reserve.segment_ready(&mut log, first);
-        let second = wanted_segment(&mut reserve, &mut log, Time(0)).expect("a second segment");
-        reserve.segment_failed(&mut log, second, Time(0));
+        let second =
+            next_segment_to_create(&mut reserve, &mut log, Time(0)).expect("a second segment");
+        reserve.segment_creation_failed(&mut log, second, Time(0));
         (reserve, log)
     }
 
@@ -132,29 +137,30 @@ mod tests {
         log.stage_loss_repaired(GroupId(1));
         assert!(reserve.is_nearly_full(log) && !reserve.is_full());
         log.seal_batch(&mut Vec::new()).unwrap();
-        let segment = wanted_segment(reserve, log, Time(1)).unwrap();
-        reserve.segment_failed(log, segment, Time(1));
-        assert_eq!(wanted_segment(reserve, log, Time(2)), None);
-        assert_eq!(wanted_segment(reserve, log, Time(1) + CREATE_RETRY_DELAY), Some(segment));
+        let segment = next_segment_to_create(reserve, log, Time(1)).unwrap();
+        reserve.segment_creation_failed(log, segment, Time(1));
+        assert_eq!(next_segment_to_create(reserve, log, Time(2)), None);
+        let retry_at = Time(1) + CREATE_RETRY_DELAY;
+        assert_eq!(next_segment_to_create(reserve, log, retry_at), Some(segment));
         assert!(reserve.is_nearly_full(log) && reserve.is_full() && !reserve.is_low(log));
         reserve.segment_ready(log, segment);
         assert!(!reserve.is_nearly_full(log) && !reserve.is_full());
     }
 
     #[test]
-    fn yielding_keeps_one_spare_and_clears_an_expired_retry() {
+    fn freeing_space_for_a_snapshot_keeps_one_spare_and_ends_a_due_retry() {
         let ((reserve, log), mut removals) = (&mut log_short_of_space(), Vec::new());
         reserve.yield_to_snapshot(log, u64::MAX, &mut removals);
-        assert_eq!(wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY), None);
-        assert_eq!((removals.len(), reserve.retry_at()), (0, None));
+        assert_eq!(next_segment_to_create(reserve, log, Time(0) + CREATE_RETRY_DELAY), None);
+        assert_eq!((removals.len(), reserve.segment_retry_at()), (0, None));
         reserve.snapshot_completed();
-        assert!(wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY).is_some());
+        assert!(next_segment_to_create(reserve, log, Time(0) + CREATE_RETRY_DELAY).is_some());
     }
 
     #[test]
     fn a_segment_being_created_counts_towards_the_spare_limit() {
         let (reserve, log) = &mut log_short_of_space();
-        let requested = wanted_segment(reserve, log, Time(0) + CREATE_RETRY_DELAY).unwrap();
+        let requested = next_segment_to_create(reserve, log, Time(0) + CREATE_RETRY_DELAY).unwrap();
         for id in 100..109 {
             log.restore_spare(SegmentId(id));
         }

@@ -26,19 +26,19 @@ impl RewrittenEntries {
         self.damaged_indices.insert(index);
     }
 
-    /// Drops the rewritten entries from `index` on, because the group has replaced or dropped those entries.
+    /// Forgets the copies of entries from `index` on, because the group has since replaced or dropped the originals.
     pub(super) fn truncate_from(&mut self, index: Index) {
         self.intact_copies.split_off(&index);
         self.damaged_indices.split_off(&index);
     }
 
-    /// Forgets the damaged entry copies, once a data-loss record in the log accounts for them.
-    pub(super) fn forget_damage(&mut self) {
+    /// Forgets which rewritten entries were damaged, once the log has a record that already reports that loss.
+    pub(super) fn clear_damaged_indices(&mut self) {
         self.damaged_indices.clear();
     }
 
-    /// Prepends to `entries` the copies whose originals are gone. Copies before a gap are skipped, because a snapshot
-    /// covers them and the gap. Returns whether an entry is lost, i.e. exists only as a damaged copy.
+    /// Prepends to `entries` the older entries that survive only as rewritten copies. Stops at a missing index, because
+    /// a snapshot covers everything up to it. Returns whether an entry is lost, because its only copy is damaged.
     pub(super) fn prepend_to(mut self, entries: &mut Vec<EntryRecord>) -> bool {
         let mut front = Vec::new();
         let mut next = entries.first().map(|entry| entry.index);

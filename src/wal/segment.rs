@@ -17,8 +17,8 @@ pub(super) struct SegmentHeader {
     pub(super) salt: u64,
     /// The number of the segment's first batch (its preamble).
     pub(super) first_batch: BatchNumber,
-    /// The process run (counted over restarts) that started the segment.
-    pub(super) process_run: u32,
+    /// Which run of the server process started the segment. The number rises with each restart.
+    pub(super) restart_count: u32,
     /// All batches up to this number were durable when the segment was started.
     pub(super) durable_upto: BatchNumber,
 }
@@ -32,7 +32,7 @@ impl SegmentHeader {
         put_at(&mut bytes, AT_NODE, &self.owner.node.0.to_le_bytes());
         put_at(&mut bytes, AT_INCARNATION, &self.owner.incarnation.0.to_le_bytes());
         put_at(&mut bytes, AT_CORE, &self.owner.core.0.to_le_bytes());
-        put_at(&mut bytes, AT_PROCESS_RUN, &self.process_run.to_le_bytes());
+        put_at(&mut bytes, AT_RESTART_COUNT, &self.restart_count.to_le_bytes());
         put_at(&mut bytes, AT_SEQUENCE, &self.sequence.to_le_bytes());
         put_at(&mut bytes, AT_SALT, &self.salt.to_le_bytes());
         put_at(&mut bytes, AT_FIRST_BATCH, &self.first_batch.0.to_le_bytes());
@@ -55,7 +55,7 @@ impl SegmentHeader {
     ) -> Result<Option<Self>, LogError> {
         let header = Self::decode_any_owner(segment, block)?;
         if let Some(header) = &header {
-            header.check_identity(segment, identity)?;
+            header.check_owner(segment, identity)?;
         }
         Ok(header)
     }
@@ -94,12 +94,12 @@ impl SegmentHeader {
             sequence: u64_at(bytes, AT_SEQUENCE),
             salt: u64_at(bytes, AT_SALT),
             first_batch: BatchNumber(u64_at(bytes, AT_FIRST_BATCH)),
-            process_run: u32_at(bytes, AT_PROCESS_RUN),
+            restart_count: u32_at(bytes, AT_RESTART_COUNT),
             durable_upto: BatchNumber(u64_at(bytes, AT_DURABLE_UPTO)),
         }
     }
 
-    fn check_identity(&self, segment: SegmentId, expected: &LogOwner) -> Result<(), LogError> {
+    fn check_owner(&self, segment: SegmentId, expected: &LogOwner) -> Result<(), LogError> {
         let found = &self.owner;
         let parts = [
             ("cluster", found.cluster.0, expected.cluster.0),
@@ -126,8 +126,9 @@ pub(super) fn segment_salt(seed: u64, order: u64, run: u32) -> u64 {
 
 /// Inverts `segment_salt`: returns the segment's sequence number, or `None` for an invalid salt. Without the seed, one
 /// guess in 2^32 yields a valid salt.
-pub(super) fn sequence_from_salt(seed: u64, salt: u64, run: u32) -> Option<u64> {
-    let order = unmix_bits(unmix_bits(unmix_bits(salt) ^ u64::from(run)) ^ seed);
+pub(super) fn segment_sequence_from_salt(seed: u64, salt: u64, run: u32) -> Option<u64> {
+    let without_run = unmix_bits(unmix_bits(salt) ^ u64::from(run));
+    let order = unmix_bits(without_run ^ seed);
     (order < SEQUENCE_MAX).then_some(order)
 }
 
@@ -165,7 +166,7 @@ const AT_CLUSTER: usize = 16;
 const AT_NODE: usize = 24;
 const AT_INCARNATION: usize = 32;
 const AT_CORE: usize = 40;
-const AT_PROCESS_RUN: usize = 44;
+const AT_RESTART_COUNT: usize = 44;
 const AT_SEQUENCE: usize = 48;
 const AT_SALT: usize = 56;
 const AT_FIRST_BATCH: usize = 64;
@@ -176,12 +177,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_segment_order_is_recoverable_from_salt_and_seed() {
+    fn a_segments_sequence_number_can_be_derived_from_its_salt() {
         for order in [0, 1, 77, SEQUENCE_MAX - 1] {
             let salt = segment_salt(0x5EED, order, 3);
-            assert_eq!(sequence_from_salt(0x5EED, salt, 3), Some(order));
-            assert_eq!(sequence_from_salt(0x5EED, salt, 4), None);
-            assert_eq!(sequence_from_salt(0x5EEE, salt, 3), None);
+            assert_eq!(segment_sequence_from_salt(0x5EED, salt, 3), Some(order));
+            assert_eq!(segment_sequence_from_salt(0x5EED, salt, 4), None);
+            assert_eq!(segment_sequence_from_salt(0x5EEE, salt, 3), None);
         }
     }
 }

@@ -11,7 +11,7 @@ use sunstar_base::{GroupId, Index};
 use super::damage::DamageId;
 use super::locations::{EntryLocations, EntryRun};
 use super::planted::{PlantedBug, is_planted};
-use super::read_span::{BatchExtents, Extent, ReadSpan};
+use super::read_span::{BatchExtents, Extent, SegmentReadRange};
 use super::record::{GroupRecord, Record};
 use super::{BatchNumber, HardStateRecord, LossRecord, SegmentId, SnapshotPosition};
 
@@ -21,8 +21,8 @@ pub(super) struct SegmentIndex {
     /// Segments in use, oldest first. The last is the one being written.
     pub(super) segments: VecDeque<Segment>,
     /// Every group ever seen in the log.
-    pub(super) groups: VecMap<GroupId, GroupState>,
-    /// The location of each group's entries in live segments, needed or not, except for replaced and dropped ones.
+    pub(super) groups: VecMap<GroupId, GroupLogState>,
+    /// Where each group's entries are in the segments in use. Omits only the entries that were overwritten or dropped.
     locations: VecMap<GroupId, EntryLocations>,
     /// The oldest batch to keep readable. Its segment and all later ones are retained even if snapshots cover them.
     retain_from_batch: Option<BatchNumber>,
@@ -41,10 +41,10 @@ pub(super) struct Segment {
     /// The positions of the segment's batches that contain entries.
     batch_extents: BatchExtents,
     /// The groups that still need this segment. Grows only in the last segment.
-    group_pins: VecMap<GroupId, SegmentPin>,
-    /// The last batch issued when the segment was first seen to be needed by no group. That batch may contain the
-    /// record that freed the segment, so the segment stays until the batch is durable.
-    unpinned_since: Option<BatchNumber>,
+    pinning_groups: VecMap<GroupId, SegmentPin>,
+    /// The newest batch at the time when the segment was found to be unneeded. The segment is kept until that batch is
+    /// durable, because the batch may hold the record that made it unneeded.
+    unpinned_since_batch: Option<BatchNumber>,
     /// The number of reads in flight. The segment is not released until they complete.
     reads_in_flight: u32,
 }
@@ -59,12 +59,12 @@ struct SegmentPin {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct GroupState {
+pub(super) struct GroupLogState {
     pub(super) hard_state: Option<HardStateRecord>,
     /// The snapshot position at which the group's log was last reset.
     pub(super) last_reset: Option<SnapshotPosition>,
     /// Whether the group has left this node, so that only its hard state still matters.
-    retired: bool,
+    is_retired: bool,
     /// The kind of data that the group's replica may have lost.
     pub(super) data_loss: Option<LossRecord>,
     /// The index of the group's last entry, if known. A new entry must follow it or replace an existing one.
@@ -77,7 +77,7 @@ pub(super) struct GroupState {
 /// The error for an entry whose index would leave a gap after the group's last entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {index} of {group} comes after entry {last}")]
-pub(super) struct IndexGap {
+pub(super) struct EntryIndexGapError {
     group: GroupId,
     index: Index,
     last: Index,
@@ -85,24 +85,24 @@ pub(super) struct IndexGap {
 
 /// A group whose entries keep the log's oldest segment from being released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PinningGroup {
+pub struct GroupPinningOldestSegment {
     /// The ID of the group whose entries keep the oldest segment in use.
     pub group: GroupId,
     /// The group's last needed entry in the oldest segment.
     pub last: Index,
     /// An upper bound on the bytes needed to rewrite the group's entries in the oldest segment.
-    pub entry_bytes: usize,
+    pub bytes_to_rewrite: usize,
 }
 
-impl GroupState {
+impl GroupLogState {
     /// Whether the group's log was last reset to the snapshot position `mark`.
-    fn was_reset_at(&self, mark: SnapshotPosition) -> bool {
-        !self.retired && self.last_reset == Some(mark)
+    fn was_reset_to_snapshot(&self, mark: SnapshotPosition) -> bool {
+        !self.is_retired && self.last_reset == Some(mark)
     }
 
     /// Whether the entry at `index` was dropped, because the group left this node or its log was reset or truncated.
     fn is_entry_dropped(&self, index: Index) -> bool {
-        self.retired
+        self.is_retired
             || self.last_reset.is_some_and(|mark| index <= mark.index)
             || self.last_index.is_some_and(|last| index > last)
     }
@@ -124,8 +124,8 @@ impl SegmentIndex {
         current.batch_extents.push(current.first_batch, batch, extent);
     }
 
-    /// Whether the last segment can contain `batch`: the distance from its first batch must fit 32 bits.
-    pub(super) fn batch_number_fits(&self, batch: BatchNumber) -> bool {
+    /// Whether `batch` may join the last segment: its number minus that of the segment's first batch must fit a `u32`.
+    pub(super) fn batch_fits_last_segment(&self, batch: BatchNumber) -> bool {
         let first = self.segments.back().map_or(0, |segment| segment.first_batch.0);
         batch.0.checked_sub(first).is_some_and(|offset| u32::try_from(offset).is_ok())
     }
@@ -135,8 +135,8 @@ impl SegmentIndex {
         self.segments.front().expect("a batch lies in a segment").first_batch
     }
 
-    /// Applies a record of `batch`, in the last segment. Returns false if the record has no effect: a copy of an entry
-    /// that was dropped meanwhile, or a preamble's repetition of a reset that is already recorded.
+    /// Updates the index for a record of `batch` in the newest segment. Returns false if nothing changes: the record is
+    /// a copy of an entry that has since been dropped, or repeats a known log reset at the start of a segment.
     ///
     /// # Errors
     /// If entries are missing before the record.
@@ -144,7 +144,7 @@ impl SegmentIndex {
         &mut self,
         batch: BatchNumber,
         written: &GroupRecord,
-    ) -> Result<bool, IndexGap> {
+    ) -> Result<bool, EntryIndexGapError> {
         let group = written.group;
         let group_state = self.groups.entry(group).or_default();
         match &written.record {
@@ -153,10 +153,10 @@ impl SegmentIndex {
                 if let Some(last) = group_state.last_index
                     && index > last.next()
                 {
-                    return Err(IndexGap { group, index, last });
+                    return Err(EntryIndexGapError { group, index, last });
                 }
-                // If the last index is unknown (recovery found only rewritten entries), assume that this entry replaces
-                // others.
+                // An entry at or below the last index overwrites the log's tail. Assume that it does if the last index
+                // is unknown, which happens when recovery has found only copies of old entries.
                 let replaces =
                     group_state.last_index.replace(index).is_none_or(|last| index <= last);
                 let is_needed = index > group_state.snapshot_index;
@@ -169,35 +169,39 @@ impl SegmentIndex {
                 return Ok(false);
             }
             Record::EntryCopy(entry) => {
-                self.record_copy(group, batch, entry.index, written.length());
+                self.record_entry_copy(group, batch, entry.index, written.length());
             }
             Record::HardState(state) => group_state.hard_state = Some(*state),
-            Record::RepeatedReset(mark) if group_state.was_reset_at(*mark) => return Ok(false),
+            Record::RepeatedReset(mark) if group_state.was_reset_to_snapshot(*mark) => {
+                return Ok(false);
+            }
             Record::RepeatedReset(mark) => {
-                // Apply the repeated reset, because its original record was not seen: the log starts in this segment,
-                // or that record and those after it were lost.
+                // Each new segment repeats a group's last log reset. Apply this copy, because the original was not
+                // seen: the log starts in this segment, or the original and the records after it were lost.
                 group_state.last_reset = Some(*mark);
                 group_state.last_index = None;
-                group_state.retired = false;
+                group_state.is_retired = false;
                 self.drop_entries(group);
             }
             Record::Reset(mark) => {
                 group_state.last_reset = Some(*mark);
                 group_state.last_index = Some(mark.index);
-                group_state.retired = false;
+                group_state.is_retired = false;
                 self.drop_entries(group);
             }
             Record::GroupRetired => {
-                let (hard_state, data_loss) =
-                    (group_state.hard_state, LossRecord::for_retired_group(group_state.data_loss));
-                *group_state =
-                    GroupState { hard_state, data_loss, retired: true, ..GroupState::default() };
+                *group_state = GroupLogState {
+                    hard_state: group_state.hard_state,
+                    data_loss: LossRecord::for_retired_group(group_state.data_loss),
+                    is_retired: true,
+                    ..GroupLogState::default()
+                };
                 self.drop_entries(group);
             }
             Record::DataLoss(data_loss, _) => {
                 group_state.data_loss = Some(*data_loss);
-                group_state.last_reset.take_if(|mark| mark.index > data_loss.resume_after);
-                self.truncate_after(group, data_loss.resume_after);
+                group_state.last_reset.take_if(|mark| mark.index > data_loss.resume_after_index);
+                self.truncate_after(group, data_loss.resume_after_index);
             }
             Record::LossRepaired => group_state.data_loss = None,
         }
@@ -218,46 +222,53 @@ impl SegmentIndex {
         if let Some(locations) = self.locations.get_mut(&group) {
             locations.truncate_after(index);
         }
-        (0..self.segments.len()).for_each(|at| self.recompute_pin(at, group, index.next()));
+        (0..self.segments.len())
+            .for_each(|at| self.recompute_last_needed_entry(at, group, index.next()));
     }
 
     /// Records an entry's location. If `replaces`, the entry supersedes all entries from `index` on.
     fn record_entry(&mut self, group: GroupId, batch: BatchNumber, index: Index, replaces: bool) {
         self.locations.entry(group).or_default().append(index, batch);
         if replaces {
-            (0..self.segments.len()).for_each(|at| self.recompute_pin(at, group, index));
+            (0..self.segments.len())
+                .for_each(|at| self.recompute_last_needed_entry(at, group, index));
         }
     }
 
-    fn record_copy(&mut self, group: GroupId, batch: BatchNumber, index: Index, bytes: usize) {
+    fn record_entry_copy(
+        &mut self,
+        group: GroupId,
+        batch: BatchNumber,
+        index: Index,
+        bytes: usize,
+    ) {
         let before = self.locations.entry(group).or_default().relocate(index, batch);
         if index > self.snapshot_index(group) {
             self.pin_last_segment(group, index, bytes);
         }
         let Some(at) = before.map(|before| self.segment_of(before)) else { return };
-        // Whether the group still needs the old segment can change only when its last needed entry there is rewritten.
-        if self.segments[at].group_pins.get(&group).is_some_and(|pin| pin.last == index) {
-            self.recompute_pin(at, group, index);
+        // The group needs the old segment until its last entry there has been copied, so recheck only after that entry.
+        if self.segments[at].pinning_groups.get(&group).is_some_and(|pin| pin.last == index) {
+            self.recompute_last_needed_entry(at, group, index);
         }
     }
 
     /// Keeps the newest segment from being released, because no snapshot covers its entry of `group` at `index`.
     fn pin_last_segment(&mut self, group: GroupId, index: Index, bytes: usize) {
         let current = self.segments.back_mut().expect("an entry lies in a segment");
-        let pin = current.group_pins.entry(group).or_default();
+        let pin = current.pinning_groups.entry(group).or_default();
         pin.last = pin.last.max(index);
         pin.entry_bytes += bytes;
     }
 
     /// Recomputes the last entry that the group needs in segment `at`, after its entries from `from` on were dropped or
     /// moved.
-    fn recompute_pin(&mut self, at: usize, group: GroupId, from: Index) {
+    fn recompute_last_needed_entry(&mut self, at: usize, group: GroupId, from: Index) {
         let (batches, trimmed) = (self.batch_range(at), self.snapshot_index(group));
-        let held = &mut self.segments[at].group_pins;
-        let Some(pin) = held.get_mut(&group).filter(|pin| pin.last >= from) else {
-            return;
-        };
-        match self.locations.get(&group).and_then(|places| places.last_within(batches, trimmed)) {
+        let held = &mut self.segments[at].pinning_groups;
+        let Some(pin) = held.get_mut(&group).filter(|pin| pin.last >= from) else { return };
+        let locations = self.locations.get(&group);
+        match locations.and_then(|it| it.last_entry_in_batches(batches, trimmed)) {
             Some(last) => pin.last = last,
             None => _ = held.remove(&group),
         }
@@ -288,7 +299,7 @@ impl SegmentIndex {
 
     /// Removes the state of groups that have left this node.
     pub(super) fn forget_retired_groups(&mut self) {
-        self.groups.retain(|_, state| !state.retired);
+        self.groups.retain(|_, state| !state.is_retired);
     }
 
     fn drop_entries(&mut self, group: GroupId) {
@@ -296,41 +307,41 @@ impl SegmentIndex {
         self.locations.remove(&group);
     }
 
-    /// Marks a segment as no longer needed by `group` if `is_free` accepts the group's last live entry in it.
+    /// Releases `group`'s hold on each segment where `is_free` is true for the index of the group's last live entry.
     fn unpin_if(&mut self, group: GroupId, is_free: impl Fn(Index) -> bool) {
         for segment in &mut self.segments {
-            if segment.group_pins.get(&group).is_some_and(|pin| is_free(pin.last)) {
-                segment.group_pins.remove(&group);
+            if segment.pinning_groups.get(&group).is_some_and(|pin| is_free(pin.last)) {
+                segment.pinning_groups.remove(&group);
             }
         }
     }
 
-    /// Returns how many segments must be released together: the oldest, and the following ones whose first batch (which
-    /// repeats each group's state) is damaged.
-    fn segments_released_together(&self) -> usize {
+    /// Returns how many of the oldest segments must be freed together. A segment whose first batch (a copy of each
+    /// group's state) is damaged cannot become the log's start, so it is freed with the one before it.
+    fn next_release_segment_count(&self) -> usize {
         1 + self.segments.iter().skip(1).take_while(|segment| segment.preamble_damaged).count()
     }
 
-    /// Returns the first segment that a group still needs among those to be released next, or else the oldest segment.
-    /// Never returns the segment being written.
+    /// Of the oldest segments, which are freed together, returns the first that a group still needs, or the very oldest
+    /// if none is needed. Never returns the segment being written.
     pub(super) fn oldest_segment(&self) -> Option<&Segment> {
         self.oldest_segment_position().map(|at| &self.segments[at])
     }
 
     fn oldest_segment_position(&self) -> Option<usize> {
-        let mut next = self.segments.iter().take(self.segments_released_together());
-        let at = next.position(|segment| !segment.group_pins.is_empty()).unwrap_or_default();
+        let mut next = self.segments.iter().take(self.next_release_segment_count());
+        let at = next.position(|segment| !segment.pinning_groups.is_empty()).unwrap_or_default();
         (at + 1 < self.segments.len()).then_some(at)
     }
 
-    /// Keeps the segments that hold each group's entries from the given index on, overriding earlier calls. `next` is
-    /// the number of the next batch to be written.
+    /// Keeps the segments that hold the entries in `needs`: for each group, those from the given index on. Replaces
+    /// what earlier calls asked to keep. `next` is the number of the next batch to be written.
     pub(super) fn retain_entries(
         &mut self,
         needs: impl Iterator<Item = (GroupId, Index)>,
         next: BatchNumber,
     ) {
-        let batch = |(group, from)| self.locations.get(&group)?.first_batch_from(from);
+        let batch = |(group, from)| self.locations.get(&group)?.earliest_batch_from_index(from);
         self.retain_from_batch = needs.map(|need| batch(need).unwrap_or(next)).min();
     }
 
@@ -346,15 +357,15 @@ impl SegmentIndex {
         issued: BatchNumber,
         durable: BatchNumber,
     ) -> Option<SegmentId> {
-        let together = self.segments_released_together();
+        let together = self.next_release_segment_count();
         if self.segments.len() < together + self.retained_segments().max(1) {
             return None;
         }
         for segment in self.segments.iter_mut().take(together) {
-            if !segment.group_pins.is_empty() || segment.reads_in_flight > 0 {
+            if !segment.pinning_groups.is_empty() || segment.reads_in_flight > 0 {
                 return None;
             }
-            let since = *segment.unpinned_since.get_or_insert(issued);
+            let since = *segment.unpinned_since_batch.get_or_insert(issued);
             if since > durable && !is_planted(PlantedBug::GivenUpTooSoon) {
                 return None;
             }
@@ -370,7 +381,7 @@ impl SegmentIndex {
         while self.segments.pop_front_if(|oldest| oldest.id != first).is_some() {}
         let before = BatchNumber(0)..self.log_start();
         let last = |(&group, locations): (&GroupId, &EntryLocations)| {
-            Some((group, locations.last_within(before.clone(), Index::ZERO)?))
+            Some((group, locations.last_entry_in_batches(before.clone(), Index::ZERO)?))
         };
         let released = self.locations.iter().filter_map(last).collect();
         self.prune_locations();
@@ -396,14 +407,14 @@ impl SegmentIndex {
         from: Index,
         durable: BatchNumber,
         bytes_max: usize,
-    ) -> Option<ReadSpan> {
+    ) -> Option<SegmentReadRange> {
         let locations = self.locations.get(&group)?;
         let mut runs = locations.entry_runs_from(from).take_while(|run| run.batch <= durable);
         let first = runs.next().filter(|run| run.first_index == from)?;
-        let (segment, extent) = self.batch_extent(first.batch);
-        let mut span = ReadSpan::new(segment.id, segment.salt, extent, group, first);
+        let (segment, extent) = self.locate_batch(first.batch);
+        let mut span = SegmentReadRange::new(segment.id, segment.salt, extent, group, first);
         for run in runs {
-            let (segment, extent) = self.batch_extent(run.batch);
+            let (segment, extent) = self.locate_batch(run.batch);
             let follows = run.first_index == span.last_index().next();
             if !follows || !span.extend(segment.id, extent, group, run, bytes_max) {
                 break;
@@ -414,16 +425,16 @@ impl SegmentIndex {
 
     /// Like [`Self::locate_entries`] for several groups: the read starts at the earliest requested entry in the log,
     /// and includes the other groups' requested entries that lie within `bytes_max`.
-    pub(super) fn locate_for_groups(
+    pub(super) fn locate_entries_of_groups(
         &self,
         wanted: &[(GroupId, Index)],
         durable: BatchNumber,
         bytes_max: usize,
-    ) -> Option<ReadSpan> {
+    ) -> Option<SegmentReadRange> {
         let runs_of = |&(group, from): &(GroupId, Index)| {
             let runs =
                 self.locations.get(&group).into_iter().flat_map(move |it| it.entry_runs_from(from));
-            // Stop if batch numbers decrease: reads go forwards, but a rewritten entry is stored after its successors.
+            // Stop at an entry in an earlier batch than its (rewritten) predecessor, because reads only go forwards.
             runs.scan((from, BatchNumber(0)), move |(next, batch), run| {
                 let follows = run.first_index == *next && (*batch..=durable).contains(&run.batch);
                 (*next, *batch) = (run.last().next(), run.batch);
@@ -431,18 +442,18 @@ impl SegmentIndex {
             })
         };
         let first = wanted.iter().filter_map(|it| runs_of(it).next()).map(|it| it.1.batch).min()?;
-        let (segment, begin) = self.batch_extent(first);
+        let (segment, begin) = self.locate_batch(first);
         let is_near = |(_, run): &(GroupId, EntryRun)| {
-            let (run_segment, extent) = self.batch_extent(run.batch);
+            let (run_segment, extent) = self.locate_batch(run.batch);
             run_segment.id == segment.id && extent.offset - begin.offset <= bytes_max as u64
         };
         let mut runs: Vec<_> =
             wanted.iter().flat_map(|it| runs_of(it).take_while(is_near)).collect();
         runs.cold_sort_by_key(|(group, run)| (run.batch, *group, run.first_index));
         let (group, run) = runs[0];
-        let mut span = ReadSpan::new(segment.id, segment.salt, begin, group, run);
+        let mut span = SegmentReadRange::new(segment.id, segment.salt, begin, group, run);
         for &(group, run) in &runs[1..] {
-            if !span.extend(segment.id, self.batch_extent(run.batch).1, group, run, bytes_max) {
+            if !span.extend(segment.id, self.locate_batch(run.batch).1, group, run, bytes_max) {
                 break;
             }
         }
@@ -450,16 +461,16 @@ impl SegmentIndex {
     }
 
     /// Returns the approximate log bytes from the group's entry at `from` to the end, or `None` if it is not stored.
-    pub(super) fn bytes_from_entry(&self, group: GroupId, from: Index) -> Option<u64> {
+    pub(super) fn log_bytes_since_entry(&self, group: GroupId, from: Index) -> Option<u64> {
         let first = self.locations.get(&group)?.entry_runs_from(from).next()?;
-        let (_, extent) = self.batch_extent(first.batch);
+        let (_, extent) = self.locate_batch(first.batch);
         let segments = self.segments.range(self.segment_of(first.batch)..);
-        let ends: u64 = segments.map(|segment| segment.batch_extents.end_offset()).sum();
+        let ends: u64 = segments.map(|segment| segment.batch_extents.last_batch_end_offset()).sum();
         Some(ends.saturating_sub(extent.offset))
     }
 
     /// Returns the segment and position of a batch that contains entries.
-    fn batch_extent(&self, batch: BatchNumber) -> (&Segment, Extent) {
+    fn locate_batch(&self, batch: BatchNumber) -> (&Segment, Extent) {
         let segment = &self.segments[self.segment_of(batch)];
         let extent = segment.batch_extents.find(segment.first_batch, batch);
         (segment, extent.unwrap_or_else(|| panic!("batch {batch} was not placed")))
@@ -469,29 +480,33 @@ impl SegmentIndex {
     ///
     /// # Panics
     /// If the segment is not in use.
-    pub(super) fn adjust_read_count(&mut self, segment: SegmentId, change: i32) {
+    pub(super) fn adjust_reads_in_flight(&mut self, segment: SegmentId, change: i32) {
         let found = self.segments.iter_mut().find(|found| found.id == segment);
         let readers = &mut found.expect("a segment that is read stays in use").reads_in_flight;
         *readers = readers.checked_add_signed(change).expect("as many ends as beginnings");
     }
 
     /// Appends the groups that need the oldest segment, ordered by id.
-    pub(super) fn groups_pinning_oldest(&self, out: &mut Vec<PinningGroup>) {
-        let held = self.oldest_segment().into_iter().flat_map(|oldest| &oldest.group_pins);
+    pub(super) fn groups_pinning_oldest(&self, out: &mut Vec<GroupPinningOldestSegment>) {
+        let held = self.oldest_segment().into_iter().flat_map(|oldest| &oldest.pinning_groups);
         for (&group, &SegmentPin { last, entry_bytes }) in held {
-            out.push(PinningGroup { group, last, entry_bytes });
+            out.push(GroupPinningOldestSegment { group, last, bytes_to_rewrite: entry_bytes });
         }
     }
 
-    /// Locates entries that pin the oldest segment, from batch `from` on, for one read of at most `bytes_max` but at
-    /// least one batch. Returns `None` if there are none.
-    pub(super) fn locate_rewrites(&self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
+    /// Finds the next live entries to copy out of the oldest segment so that it can be freed, or `None`. The returned
+    /// read starts at batch `from` or later, and covers at most `bytes_max`, but at least one batch.
+    pub(super) fn locate_entries_to_rewrite(
+        &self,
+        from: BatchNumber,
+        bytes_max: usize,
+    ) -> Option<SegmentReadRange> {
         let at = self.oldest_segment_position()?;
         let oldest = &self.segments[at];
         let mut batches = self.batch_range(at);
         batches.start = batches.start.max(from);
         let mut needed = VecMap::new();
-        for &group in oldest.group_pins.keys() {
+        for &group in oldest.pinning_groups.keys() {
             let Some(locations) = self.locations.get(&group) else { continue };
             let runs = locations.entry_runs_from(self.snapshot_index(group).next());
             let in_segment = runs.filter(|run| batches.contains(&run.batch));
@@ -501,7 +516,7 @@ impl SegmentIndex {
             |batch| oldest.batch_extents.find(oldest.first_batch, batch).expect("was placed");
         let mut needed = needed.into_iter();
         let ((batch, group, _), run) = needed.next()?;
-        let mut span = ReadSpan::new(oldest.id, oldest.salt, extent(batch), group, run);
+        let mut span = SegmentReadRange::new(oldest.id, oldest.salt, extent(batch), group, run);
         for ((batch, group, _), run) in needed {
             if !span.extend(oldest.id, extent(batch), group, run, bytes_max) {
                 break;
@@ -510,17 +525,17 @@ impl SegmentIndex {
         Some(span)
     }
 
-    /// Appends the per-group records that a new segment repeats in its first batch.
+    /// Appends each group's metadata records, such as its term and vote, which every new segment starts with.
     pub(super) fn build_preamble(&self, out: &mut Vec<GroupRecord>) {
         for (&group, state) in &self.groups {
             let reset = state.last_reset.filter(|_| !is_planted(PlantedBug::PreambleWithoutResets));
             let reset = reset.map(Record::RepeatedReset);
-            let retired = state.retired.then_some(Record::GroupRetired);
+            let retired = state.is_retired.then_some(Record::GroupRetired);
             let hard_state =
                 state.hard_state.filter(|_| !is_planted(PlantedBug::PreambleWithoutVotes));
             let hard_state = hard_state.map(Record::HardState);
             let loss_record = |loss| {
-                let loss = LossRecord { resume_after: Index(u64::MAX), ..loss };
+                let loss = LossRecord { resume_after_index: Index(u64::MAX), ..loss };
                 Record::DataLoss(loss, DamageId::NONE)
             };
             let loss = state.data_loss.filter(|_| !is_planted(PlantedBug::PreambleWithoutDoubts));

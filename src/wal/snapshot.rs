@@ -54,7 +54,7 @@ pub struct SnapshotWriter {
     /// A running checksum over the checksums of the parts written so far.
     crc: u32,
     /// Whether the footer has been written. Readers reject any data after it.
-    finished: bool,
+    is_footer_written: bool,
 }
 
 impl SnapshotWriter {
@@ -62,7 +62,7 @@ impl SnapshotWriter {
     pub fn new(header: &SnapshotHeader) -> Self {
         let header = encode_header(header);
         let crc = crc32c(&header[AT_CRC..CRC_INPUT_START]);
-        Self { header, chunk_count: 0, content_bytes: 0, crc, finished: false }
+        Self { header, chunk_count: 0, content_bytes: 0, crc, is_footer_written: false }
     }
 
     /// Returns the encoded header, which starts the file.
@@ -75,7 +75,7 @@ impl SnapshotWriter {
     /// # Panics
     /// If there are [`u32::MAX`] bytes or more, or the footer was made.
     pub fn encode_chunk(&mut self, bytes: &[u8]) -> Vec<u8> {
-        assert!(!self.finished, "a chunk behind the footer");
+        assert!(!self.is_footer_written, "a chunk behind the footer");
         let length = u32::try_from(bytes.len()).ok().filter(|&length| length != FOOTER_TAG);
         let length = length.expect("a chunk is of moderate size").to_le_bytes();
         let crc = crc32c_append(crc32c(&length), bytes).to_le_bytes();
@@ -94,7 +94,7 @@ impl SnapshotWriter {
 
     /// Encodes the footer, which ends the file.
     pub fn encode_footer(&mut self) -> Vec<u8> {
-        self.finished = true;
+        self.is_footer_written = true;
         let mut part = vec![0; FOOTER_BYTES];
         put_at(&mut part, AT_FOOTER_TAG, &FOOTER_TAG.to_le_bytes());
         put_at(&mut part, AT_FOOTER_CHUNKS, &self.chunk_count.to_le_bytes());
@@ -387,7 +387,9 @@ mod tests {
             for piece in [1, 7, 64, 1_000] {
                 let found = read_in_pieces(bytes, piece);
                 match read_snapshot(bytes) {
-                    Ok((header, chunks)) => assert_eq!(found, Ok((header, owned_chunks(&chunks)))),
+                    Ok((header, chunks)) => {
+                        assert_eq!(found, Ok((header, chunks_to_vecs(&chunks))));
+                    }
                     Err(_) => assert!(found.is_err(), "{} bytes, {piece} at a time", bytes.len()),
                 }
             }
@@ -395,7 +397,7 @@ mod tests {
         assert!(read_in_pieces(&good, 7).is_ok());
     }
 
-    fn owned_chunks(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
+    fn chunks_to_vecs(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
         chunks.iter().map(|chunk| chunk.to_vec()).collect()
     }
 

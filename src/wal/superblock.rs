@@ -31,9 +31,9 @@ pub struct Superblock {
     pub segment_bytes: u64,
     /// The generation of the per-core directories. Incremented when `core_count` or `segment_bytes` changes.
     pub generation: u32,
-    /// The random seed from which the per-core logs of this `generation` derive their segment salts.
-    pub log_seed: u64,
-    /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING`] or older.
+    /// The random seed for the checksum salts of all cores' log segments. It applies to the logs of this `generation`.
+    pub segment_salt_seed: u64,
+    /// The version of the rule that assigns groups to cores: [`Superblock::CORE_MAPPING_VERSION`] or older.
     pub core_mapping: u8,
 }
 
@@ -59,26 +59,26 @@ pub enum SuperblockError {
     },
     /// The superblock's two copies have different owners, or different contents with the same sequence number.
     #[error("the slots of the superblock contradict each other")]
-    SlotsDisagree,
+    CopiesDisagree,
 }
 
 /// The state of one of the superblock's two slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotView {
+pub enum SuperblockCopyState {
     /// This copy of the superblock was never written.
     Blank,
-    /// The slot is corrupt, or contains a block meant for the other slot.
+    /// This copy of the superblock is corrupt, or is the other of the two copies written to the wrong place.
     Damaged,
     /// The slot has a format that this program cannot read.
-    Unsupported(SuperblockError),
+    UnsupportedFormat(SuperblockError),
     /// This copy of the superblock is valid, and has the given contents.
     Valid(Superblock),
 }
 
 impl Superblock {
-    /// The current rule for assigning logs to cores: each lane of a group has its own core. Under rule 0, all lanes use
-    /// their group's core and have no snapshots.
-    pub const CORE_MAPPING: u8 = 1;
+    /// The version of the rule that assigns Raft logs to cores. In version 1, each log (lane) of a multi-leader group
+    /// has its own core. In version 0, all use their group's core and have no snapshots.
+    pub const CORE_MAPPING_VERSION: u8 = 1;
 
     /// The block to write into `slot`, 0 or 1: the one that does not hold the newest sequence.
     ///
@@ -97,19 +97,19 @@ impl Superblock {
         put_at(&mut bytes, AT_INITIAL_GROUPS, &self.initial_group_count.to_le_bytes());
         put_at(&mut bytes, AT_CORE_COUNT, &self.core_count.to_le_bytes());
         put_at(&mut bytes, AT_GENERATION, &self.generation.to_le_bytes());
-        put_at(&mut bytes, AT_LOG_SEED, &self.log_seed.to_le_bytes());
-        (bytes[AT_SLOT], bytes[AT_CORE_MAPPING]) = (slot, self.core_mapping);
+        put_at(&mut bytes, AT_SALT_SEED, &self.segment_salt_seed.to_le_bytes());
+        (bytes[AT_COPY_NUMBER], bytes[AT_CORE_MAPPING]) = (slot, self.core_mapping);
         let crc = crc32c(&bytes[CRC_INPUT_START..]);
         put_at(&mut bytes, AT_CRC, &crc.to_le_bytes());
-        assert_eq!(Self::decode_slot(&bytes, slot), Ok(Some(*self)), "does not read back");
+        assert_eq!(Self::decode_copy(&bytes, slot), Ok(Some(*self)), "does not read back");
         bytes
     }
 
     /// Returns the log configuration for `core`.
     pub fn log_config(&self, core: CoreId) -> LogConfig {
-        let Self { cluster, node, incarnation, segment_bytes, log_seed, .. } = *self;
+        let Self { cluster, node, incarnation, segment_bytes, segment_salt_seed, .. } = *self;
         let owner = LogOwner { cluster, node, incarnation, core };
-        LogConfig { owner, segment_bytes, seed: log_seed }
+        LogConfig { owner, segment_bytes, seed: segment_salt_seed }
     }
 
     /// Reads both slots (each as found; short or empty counts as damaged). Returns the newest
@@ -121,7 +121,7 @@ impl Superblock {
         if slots.iter().all(|slot| slot.iter().all(|&byte| byte == 0)) {
             return Err(SuperblockError::Blank);
         }
-        match (Self::decode_slot(slots[0], 0)?, Self::decode_slot(slots[1], 1)?) {
+        match (Self::decode_copy(slots[0], 0)?, Self::decode_copy(slots[1], 1)?) {
             (Some(first), Some(second)) => first.pick_newer(second),
             (Some(first), None) => Ok((first, 0)),
             (None, Some(second)) => Ok((second, 1)),
@@ -133,24 +133,24 @@ impl Superblock {
     ///
     /// # Panics
     /// If there is no such slot.
-    pub fn inspect_slot(bytes: &[u8], slot: u8) -> SlotView {
+    pub fn inspect_copy(bytes: &[u8], slot: u8) -> SuperblockCopyState {
         assert!(usize::from(slot) < COPY_COUNT, "no slot {slot}");
         if bytes.iter().all(|&byte| byte == 0) {
-            return SlotView::Blank;
+            return SuperblockCopyState::Blank;
         }
-        match Self::decode_slot(bytes, slot) {
-            Ok(Some(superblock)) => SlotView::Valid(superblock),
-            Ok(None) => SlotView::Damaged,
-            Err(error) => SlotView::Unsupported(error),
+        match Self::decode_copy(bytes, slot) {
+            Ok(Some(superblock)) => SuperblockCopyState::Valid(superblock),
+            Ok(None) => SuperblockCopyState::Damaged,
+            Err(error) => SuperblockCopyState::UnsupportedFormat(error),
         }
     }
 
     /// Decodes one slot. Returns `None` if it is damaged.
-    fn decode_slot(bytes: &[u8], slot: u8) -> Result<Option<Self>, SuperblockError> {
+    fn decode_copy(bytes: &[u8], slot: u8) -> Result<Option<Self>, SuperblockError> {
         let whole = bytes.len() == BLOCK
             && bytes.starts_with(MAGIC)
             && crc32c(&bytes[CRC_INPUT_START..]) == u32_at(bytes, AT_CRC);
-        if !whole || bytes[AT_SLOT] != slot {
+        if !whole || bytes[AT_COPY_NUMBER] != slot {
             return Ok(None);
         }
         let (found, expected) = (u32_at(bytes, AT_VERSION), VERSION);
@@ -166,7 +166,7 @@ impl Superblock {
             initial_group_count: u32_at(bytes, AT_INITIAL_GROUPS),
             core_count: u16_at(bytes, AT_CORE_COUNT),
             generation: u32_at(bytes, AT_GENERATION),
-            log_seed: u64_at(bytes, AT_LOG_SEED),
+            segment_salt_seed: u64_at(bytes, AT_SALT_SEED),
             core_mapping: bytes[AT_CORE_MAPPING],
         }))
     }
@@ -174,10 +174,9 @@ impl Superblock {
     /// Returns the newer of the superblock's copies, `self` (slot 0) and `second` (slot 1), with its slot number.
     fn pick_newer(self, second: Self) -> Result<(Self, u8), SuperblockError> {
         let identity = |block: &Self| (block.cluster, block.node, block.incarnation);
-        if identity(&self) != identity(&second)
-            || (self.sequence == second.sequence && self != second)
-        {
-            return Err(SuperblockError::SlotsDisagree);
+        let same_write_differs = self.sequence == second.sequence && self != second;
+        if identity(&self) != identity(&second) || same_write_differs {
+            return Err(SuperblockError::CopiesDisagree);
         }
         Ok(if self.sequence >= second.sequence { (self, 0) } else { (second, 1) })
     }
@@ -199,10 +198,10 @@ const AT_INCARNATION: usize = 40;
 const AT_SEGMENT_BYTES: usize = 48;
 const AT_INITIAL_GROUPS: usize = 56;
 const AT_CORE_COUNT: usize = 60;
-const AT_SLOT: usize = 62;
+const AT_COPY_NUMBER: usize = 62;
 const AT_CORE_MAPPING: usize = 63;
 const AT_GENERATION: usize = 64;
-const AT_LOG_SEED: usize = 72;
+const AT_SALT_SEED: usize = 72;
 
 #[cfg(test)]
 mod tests {
@@ -218,8 +217,8 @@ mod tests {
             initial_group_count: 12,
             segment_bytes: 64 << 20,
             generation: 5,
-            log_seed: 0xA1B2_C3D4_E5F6_0718,
-            core_mapping: Superblock::CORE_MAPPING,
+            segment_salt_seed: 0xA1B2_C3D4_E5F6_0718,
+            core_mapping: Superblock::CORE_MAPPING_VERSION,
         }
     }
 
@@ -259,13 +258,13 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_slots_are_refused() {
+    fn contradicting_superblock_copies_are_refused() {
         let other = Superblock { node: NodeId(9), ..sample_superblock(2) };
         let slots = [&sample_superblock(1).encode(0)[..], &other.encode(1)];
-        assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
+        assert_eq!(Superblock::decode(slots), Err(SuperblockError::CopiesDisagree));
         let other = Superblock { core_count: 5, ..sample_superblock(1) };
         let slots = [&sample_superblock(1).encode(0)[..], &other.encode(1)];
-        assert_eq!(Superblock::decode(slots), Err(SuperblockError::SlotsDisagree));
+        assert_eq!(Superblock::decode(slots), Err(SuperblockError::CopiesDisagree));
     }
 
     #[test]

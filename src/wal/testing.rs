@@ -32,7 +32,7 @@ pub struct Disk {
     /// The contents of each segment file.
     pub files: BTreeMap<SegmentId, Vec<u8>>,
     /// The contents of the end mark file, which records the log's last durable batch.
-    pub end_mark: Vec<u8>,
+    pub end_mark_file: Vec<u8>,
     /// The writes that were issued and have not completed.
     pub pending_writes: Vec<SegmentWrite>,
 }
@@ -59,11 +59,11 @@ impl Disk {
 
     /// Writes `end` to the end mark file as the last durable batch.
     pub fn write_end_mark(&mut self, config: LogConfig, end: BatchNumber) {
-        let mut mark = EndMark::read(config, &self.end_mark);
-        self.end_mark.resize(2 * BLOCK, 0);
+        let mut mark = EndMark::read(config, &self.end_mark_file);
+        self.end_mark_file.resize(2 * BLOCK, 0);
         while let Some(write) = mark.next_write(end) {
             let start = usize::try_from(write.offset).expect("it fits in memory");
-            self.end_mark[start..start + BLOCK].copy_from_slice(&write.bytes);
+            self.end_mark_file[start..start + BLOCK].copy_from_slice(&write.bytes);
             mark.write_completed();
         }
     }
@@ -100,7 +100,8 @@ impl Disk {
     /// # Errors
     /// If recovery rejects the log.
     pub fn recover(&self, config: &LogConfig) -> Result<RecoveredLog, LogError> {
-        self.recover_with(Recovery::with_end_mark(*config, &EndMark::read(*config, &self.end_mark)))
+        let mark = EndMark::read(*config, &self.end_mark_file);
+        self.recover_with(Recovery::with_end_mark(*config, &mark))
     }
 
     /// Feeds all segment files to `recovery`, twice if it needs a second pass.
@@ -108,15 +109,15 @@ impl Disk {
     /// # Errors
     /// If recovery rejects the log.
     pub fn recover_with(&self, mut recovery: Recovery) -> Result<RecoveredLog, LogError> {
-        self.feed_recovery(&mut recovery)?;
-        if let Some(mut second) = recovery.salvage_pass() {
-            self.feed_recovery(&mut second)?;
+        self.feed_segments_to_recovery(&mut recovery)?;
+        if let Some(mut second) = recovery.second_pass_if_damaged() {
+            self.feed_segments_to_recovery(&mut second)?;
             recovery = second;
         }
         recovery.finish()
     }
 
-    fn feed_recovery(&self, recovery: &mut Recovery) -> Result<(), LogError> {
+    fn feed_segments_to_recovery(&self, recovery: &mut Recovery) -> Result<(), LogError> {
         let mut ordered = BTreeSet::new();
         for (&segment, bytes) in &self.files {
             let order = recovery.inspect_header(segment, &bytes[..BLOCK])?;

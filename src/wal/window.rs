@@ -10,13 +10,13 @@ pub(super) struct InFlightWrites {
     /// This batch and all before it are durable; advanced by `complete_write`, never beyond `last_issued`.
     durable_upto: BatchNumber,
     /// For each batch after `durable_upto`, in order, whether its write has completed. The first flag is always false.
-    completion_flags: VecDeque<bool>,
+    is_written_by_batch: VecDeque<bool>,
 }
 
 impl InFlightWrites {
     /// Creates a window with no writes in flight, where all batches up to `durable_upto` are durable.
     pub(super) fn new(durable_upto: BatchNumber) -> Self {
-        Self { durable_upto, completion_flags: VecDeque::new() }
+        Self { durable_upto, is_written_by_batch: VecDeque::new() }
     }
 
     /// The highest batch such that it and all before it are durable.
@@ -25,17 +25,17 @@ impl InFlightWrites {
     }
 
     pub(super) fn last_issued(&self) -> BatchNumber {
-        BatchNumber(self.durable_upto.0 + self.completion_flags.len() as u64)
+        BatchNumber(self.durable_upto.0 + self.is_written_by_batch.len() as u64)
     }
 
     /// How many writes have not completed.
     pub(super) fn writes_in_flight(&self) -> usize {
-        self.completion_flags.iter().filter(|&&complete| !complete).count()
+        self.is_written_by_batch.iter().filter(|&&complete| !complete).count()
     }
 
     /// Assigns the next batch number, and records that batch's write as in flight.
     pub(super) fn issue_batch(&mut self) -> BatchNumber {
-        self.completion_flags.push_back(false);
+        self.is_written_by_batch.push_back(false);
         self.last_issued()
     }
 
@@ -45,10 +45,10 @@ impl InFlightWrites {
         assert!(is_in_window, "no write of batch {batch} is open");
         let position =
             usize::try_from(batch.0 - self.durable_upto.0 - 1).expect("within the window");
-        assert!(!self.completion_flags[position], "the write of batch {batch} completed twice");
-        self.completion_flags[position] = true;
-        while self.completion_flags.front() == Some(&true) {
-            self.completion_flags.pop_front();
+        assert!(!self.is_written_by_batch[position], "the write of batch {batch} completed twice");
+        self.is_written_by_batch[position] = true;
+        while self.is_written_by_batch.front() == Some(&true) {
+            self.is_written_by_batch.pop_front();
             self.durable_upto = self.durable_upto.next();
         }
         self.durable_upto

@@ -6,13 +6,13 @@ use sunstar_base::{GroupId, Index, Micros, Slot};
 
 use super::WireError;
 use super::error::check_count;
-use super::frame::{Frame, FrameKind, append_with};
+use super::frame::{Frame, FrameKind, append_frame_with};
 
 /// The maximum number of slots in one [`FetchRequest`].
 pub const FETCH_SLOTS_MAX: usize = 1_024;
 
-/// The longest pause of proposals that a [`BackupStep::PinSnapshot`] is granted.
-pub const PAUSE_MAX: Micros = Micros::from_secs(1);
+/// The longest time for which a backup may pause a group's writes with [`BackupStep::PinSnapshot`].
+pub const WRITE_PAUSE_MAX: Micros = Micros::from_secs(1);
 
 /// How long a core keeps a group's in-memory snapshots after the backup's last request for that group.
 pub const SNAPSHOT_LIFETIME: Micros = Micros::from_secs(120);
@@ -35,15 +35,16 @@ pub struct BackupRequest {
 pub enum BackupStep {
     /// Take an in-memory snapshot, and describe it with a [`PinnedSnapshotInfo`].
     PinSnapshot {
-        /// How long the core must stop proposing log entries for the backup; 0 leaves a running pause unchanged.
+        /// How long the core must pause proposing log entries while the backup takes its snapshots; 0 leaves a running
+        /// pause unchanged.
         proposal_pause: Micros,
     },
     /// Resume proposing after a `PinSnapshot`.
     Resume {
-        /// The pinned snapshot is kept if it has this log index, and dropped otherwise.
-        keep_index: Option<Index>,
+        /// The replica keeps the snapshot that it just took for the backup only if the snapshot has this log index.
+        snapshot_index_to_keep: Option<Index>,
     },
-    /// Send slots of the newest snapshot, as a [`FetchReply`].
+    /// Requests slot data from the replica's newest snapshot. The response is a [`FetchReply`].
     Fetch(FetchRequest),
     /// Keep only the newest snapshots, for another [`SNAPSHOT_LIFETIME`].
     KeepSnapshots {
@@ -59,7 +60,7 @@ pub struct FetchRequest {
     pub index: Index,
     /// About how many bytes to send.
     pub bytes: u32,
-    /// The number of the next chunk to send of the first requested slot; 0 starts a new round.
+    /// The chunk number at which to resume sending the first slot in `slots`; 0 starts that slot from the beginning.
     pub next_chunk: u64,
     /// The requested slots, each with the hash of the content that the backup already has.
     pub slots: Vec<(Slot, u64)>,
@@ -68,7 +69,7 @@ pub struct FetchRequest {
 impl BackupRequest {
     /// Appends the request's frame to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        append_with(FrameKind::Backup, out, |out| {
+        append_frame_with(FrameKind::Backup, out, |out| {
             out.extend(self.request.to_le_bytes());
             out.extend(self.group.0.to_le_bytes());
             out.extend(self.backup_id.to_le_bytes());
@@ -81,7 +82,7 @@ impl BackupRequest {
     /// # Errors
     /// If the frame is not a valid backup request.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let mut fields = FieldReader(frame.body_of_kind(FrameKind::Backup)?);
+        let mut fields = FieldReader(frame.body_if_kind_matches(FrameKind::Backup)?);
         let (request, group, backup_id) = (fields.u64()?, GroupId(fields.u32()?), fields.u64()?);
         Ok(Self { request, group, backup_id, step: BackupStep::parse(fields)? })
     }
@@ -91,7 +92,7 @@ impl BackupStep {
     fn encode(&self, out: &mut Vec<u8>) {
         let (kind, argument) = match self {
             Self::PinSnapshot { proposal_pause } => (1, proposal_pause.0),
-            Self::Resume { keep_index } => (2, keep_index.map_or(0, |index| index.0)),
+            Self::Resume { snapshot_index_to_keep: index } => (2, index.map_or(0, |it| it.0)),
             Self::Fetch(fetch) => (3, fetch.index.0),
             Self::KeepSnapshots { count } => (4, u64::from(*count)),
         };
@@ -112,11 +113,13 @@ impl BackupStep {
     fn parse(mut fields: FieldReader<'_>) -> Result<Self, WireError> {
         Ok(match (fields.u8()?, fields.u64()?) {
             (1, pause) => Self::PinSnapshot { proposal_pause: Micros(pause) },
-            (2, index) => Self::Resume { keep_index: (index != 0).then_some(Index(index)) },
+            (2, 0) => Self::Resume { snapshot_index_to_keep: None },
+            (2, index) => Self::Resume { snapshot_index_to_keep: Some(Index(index)) },
             (3, index) => {
                 let (bytes, next_chunk, pairs) = (fields.u32()?, fields.u64()?, fields.blob()?);
                 check_count("slots", pairs.len() / 10, FETCH_SLOTS_MAX)?;
-                let slots = FieldReader(pairs).list(|pair| Ok((pair.slot()?, pair.u64()?)))?;
+                let slots = FieldReader(pairs)
+                    .read_remaining_items(|pair| Ok((pair.slot()?, pair.u64()?)))?;
                 Self::Fetch(FetchRequest { index: Index(index), bytes, next_chunk, slots })
             }
             (4, images) => Self::KeepSnapshots { count: u8::try_from(images).unwrap_or(u8::MAX) },
@@ -174,7 +177,7 @@ impl PinnedSnapshotInfo {
 pub struct FetchReply<P> {
     /// The number of leading requested slots that this response completes.
     pub slots_done: u16,
-    /// The chunks of the completed slots, and of the slot after them.
+    /// The data chunks of the slots that this reply completes, followed by any chunks of the next, unfinished slot.
     pub chunks: Vec<P>,
 }
 
@@ -196,10 +199,8 @@ impl<'a> FetchReply<&'a [u8]> {
     /// If the bytes are malformed.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut fields = FieldReader(bytes);
-        Ok(Self {
-            slots_done: u16::from_le_bytes(fields.array()?),
-            chunks: fields.list(FieldReader::blob)?,
-        })
+        let slots_done = u16::from_le_bytes(fields.array()?);
+        Ok(Self { slots_done, chunks: fields.read_remaining_items(FieldReader::blob)? })
     }
 }
 
@@ -251,7 +252,7 @@ impl SlotOffsets {
     /// If the ranges are truncated or do not ascend.
     pub fn parse(fields: &mut FieldReader<'_>) -> Result<Self, WireError> {
         let runs = FieldReader(fields.blob()?)
-            .list(|run| Ok((run.slot()?, run.slot()?, run.u64()?.cast_signed())))?;
+            .read_remaining_items(|run| Ok((run.slot()?, run.slot()?, run.u64()?.cast_signed())))?;
         if runs.iter().all(|run| run.0 <= run.1) && runs.is_sorted_by(|a, b| a.1 < b.0) {
             Ok(Self(runs))
         } else {
@@ -296,7 +297,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Reads items until the input ends.
-    fn list<T>(
+    fn read_remaining_items<T>(
         mut self,
         item: impl Fn(&mut Self) -> Result<T, WireError>,
     ) -> Result<Vec<T>, WireError> {
@@ -334,7 +335,7 @@ mod tests {
         };
         for step in [
             BackupStep::PinSnapshot { proposal_pause: Micros(4) },
-            BackupStep::Resume { keep_index: Some(Index(4)) },
+            BackupStep::Resume { snapshot_index_to_keep: Some(Index(4)) },
             BackupStep::KeepSnapshots { count: 4 },
             fetch(FETCH_SLOTS_MAX),
         ] {

@@ -10,13 +10,14 @@ mod request;
 mod request_builder;
 
 pub use answer::{Answer, Outcome, Status};
-pub use local::{LOCAL_BIT, LocalReply, is_local};
+pub use local::{LOCAL_CONNECTION_ID_BIT, LocalReply, is_local_connection};
 pub use reply::{
     AnswerIter, OwnedReply, REPLY_VALUES_MAX, ReplyBuilder, ReplyHead, ReplyView, parse_reply,
 };
 pub use request::{
-    FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, FLAG_MAY_OVERTAKE, FLAG_ORDERED, Operation, OperationKind,
-    Operations, ReadBatch, Request, WriteBatch, operation_kinds, parse_request, peek_id_and_group,
+    FLAG_BY_SLOT, FLAG_EXPECT_ABSENT, FLAG_MAY_PASS_LOCK_WAITERS, FLAG_ORDERED, Operation,
+    OperationKind, Operations, ReadBatch, Request, WriteBatch, operation_kinds, parse_request,
+    peek_id_and_group,
 };
 pub use request_builder::{
     RequestBuilder, SealedRequest, encode_close_session, encode_map_request,

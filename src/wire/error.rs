@@ -108,14 +108,14 @@ pub enum WireError {
 ///
 /// Several offsets may point to the same data, so a small body could expand hugely. Tables are therefore counted each
 /// time they are reached, and the bytes reached are limited to a multiple of the body's length.
-pub(super) fn verified_root<'a, T>(body: &'a [u8]) -> Result<T::Inner, WireError>
+pub(super) fn verify_flatbuffer<'a, T>(body: &'a [u8]) -> Result<T::Inner, WireError>
 where
     T: Follow<'a> + Verifiable + 'a,
 {
     let options = VerifierOptions {
         max_depth: DEPTH_MAX,
         max_tables: body.len() / TABLE_BYTES_MIN + 1,
-        max_apparent_size: body.len() * VERIFIER_SIZE_FACTOR + VERIFIER_SIZE_SLACK,
+        max_apparent_size: body.len() * VERIFIED_BYTES_PER_BODY_BYTE + VERIFIER_EXTRA_BYTES,
         ignore_missing_null_terminator: false,
     };
     flatbuffers::root_with_opts::<T>(&options, body)
@@ -128,9 +128,10 @@ const DEPTH_MAX: usize = 4;
 /// The minimum bytes per table: the offset to it, its vtable offset, and any padding.
 const TABLE_BYTES_MIN: usize = 8;
 
-/// The most bytes verified per byte of a body. A vtable counts twice, and again for each table that shares it.
-const VERIFIER_SIZE_FACTOR: usize = 8;
-const VERIFIER_SIZE_SLACK: usize = 256;
+/// The FlatBuffers verifier may visit this many times a body's size. It needs more than the size, because it counts a
+/// vtable twice, and again for each table that shares it.
+const VERIFIED_BYTES_PER_BODY_BYTE: usize = 8;
+const VERIFIER_EXTRA_BYTES: usize = 256;
 
 /// Fails if `count` exceeds `max`. `what` names the items in the error.
 pub(super) fn check_count(what: &'static str, count: usize, max: usize) -> Result<(), WireError> {

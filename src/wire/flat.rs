@@ -15,13 +15,13 @@ use flatbuffers::VOffsetT;
 use sunstar_base::Bytes;
 
 use super::WireError;
-use super::frame::{FrameKind, HEADER_LEN, append_with};
+use super::frame::{FrameKind, HEADER_LEN, append_frame_with};
 
 #[derive(Clone, Copy)]
 pub(super) struct FlatTable<'a> {
     body: &'a [u8],
     /// The offset of the table in `body`.
-    start: usize,
+    table_offset: usize,
     /// The table's bytes, with the length that its vtable declares.
     table_bytes: &'a [u8],
     /// The vtable: each field's offset in the table, or 0 if the field is absent.
@@ -100,14 +100,14 @@ impl<'a> FlatTable<'a> {
     }
 
     fn find_root(body: &'a [u8]) -> Option<Self> {
-        let start = u32::from_le_bytes(bytes_at(body, 0)?) as usize;
-        let back = i32::from_le_bytes(bytes_at(body, start)?);
-        let at = usize::try_from(i64::try_from(start).ok()? - i64::from(back)).ok()?;
+        let table_offset = u32::from_le_bytes(bytes_at(body, 0)?) as usize;
+        let back = i32::from_le_bytes(bytes_at(body, table_offset)?);
+        let at = usize::try_from(i64::try_from(table_offset).ok()? - i64::from(back)).ok()?;
         let length = |at| Some(usize::from(u16::from_le_bytes(bytes_at(body, at)?)));
         let (vtable, table_bytes) = (length(at)?, length(at + size_of::<VOffsetT>())?);
         let (vtable, table_bytes) =
-            (body.get(at..at + vtable)?, body.get(start..start + table_bytes)?);
-        Some(Self { body, start, table_bytes, vtable })
+            (body.get(at..at + vtable)?, body.get(table_offset..table_offset + table_bytes)?);
+        Some(Self { body, table_offset, table_bytes, vtable })
     }
 
     #[inline]
@@ -127,7 +127,7 @@ impl<'a> FlatTable<'a> {
     #[inline]
     fn elements<const SIZE: usize>(&self, at: usize) -> Option<&'a [[u8; SIZE]]> {
         let offset = u32::from_le_bytes(bytes_at(self.table_bytes, at)?) as usize;
-        let start = self.start + at + offset;
+        let start = self.table_offset + at + offset;
         let count = u32::from_le_bytes(bytes_at(self.body, start)?) as usize;
         let elements =
             self.body.get(start + VECTOR_COUNT_BYTES..)?.get(..count.checked_mul(SIZE)?)?;
@@ -146,7 +146,7 @@ impl<'a> Field<'a> {
 
     /// Bytes of a vector's elements; 0 for a number.
     #[inline]
-    fn elements_size(&self) -> usize {
+    fn vector_data_bytes(&self) -> usize {
         match self {
             Self::Vector { bytes, .. } => bytes.len(),
             Self::ChunkedBytes(parts) => parts.iter().map(Bytes::len).sum(),
@@ -176,11 +176,11 @@ pub(super) fn append_flat_frame<const FIELDS: usize>(
     out: &mut Vec<u8>,
 ) {
     const { assert!(FIELDS <= FIELDS_MAX) };
-    append_with(kind, out, |out| write_flat_body(fields, out));
+    append_frame_with(kind, out, |out| write_flat_body(fields, out));
 }
 
-/// Overwrites `out` with a frame up to the elements of its last vector, which must be given with a count but no bytes.
-/// The header is left blank. The caller must append the elements and one zero byte.
+/// Replaces `out` with the start of a frame: a blank header, and everything before its last vector's elements. Give
+/// that vector a count but no bytes. The caller must then append the elements and one zero byte.
 pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     const { assert!(FIELDS <= FIELDS_MAX) };
     out.clear();
@@ -193,14 +193,14 @@ pub(super) fn write_prefix<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], ou
 fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut Vec<u8>) {
     let body = out.len();
     let vtable = 2 * size_of::<VOffsetT>() + FIELDS * size_of::<VOffsetT>();
-    let start = offset_before_boundary(ROOT_OFFSET_BYTES + vtable);
+    let start = align_for_4_byte_prefix(ROOT_OFFSET_BYTES + vtable);
     let all = |size| size * fields.iter().filter(|field| field.size() == size).count();
     // Place the widest fields first, so that all are aligned.
     let mut long = VTABLE_OFFSET_BYTES;
     let mut word = long + all(8);
     let mut byte = word + all(4);
     let table = byte + all(1);
-    let mut head = [0; TABLE_END_BYTES_MAX];
+    let mut head = [0; BYTES_BEFORE_VECTORS_MAX];
     put(&mut head, 0, u32_bytes(start));
     put(&mut head, ROOT_OFFSET_BYTES, u16_bytes(vtable));
     put(&mut head, ROOT_OFFSET_BYTES + size_of::<VOffsetT>(), u16_bytes(table));
@@ -213,8 +213,8 @@ fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut 
             Field::U32(value) => set_field(&mut head, start, &mut word, value.to_le_bytes()),
             Field::U64(value) => set_field(&mut head, start, &mut long, value.to_le_bytes()),
             Field::Vector { .. } | Field::ChunkedBytes(_) => {
-                let vector = offset_before_boundary(end);
-                end = vector + VECTOR_COUNT_BYTES + field.elements_size() + 1;
+                let vector = align_for_4_byte_prefix(end);
+                end = vector + VECTOR_COUNT_BYTES + field.vector_data_bytes() + 1;
                 let offset = u32_bytes(vector - start - word);
                 set_field(&mut head, start, &mut word, offset)
             }
@@ -226,23 +226,23 @@ fn write_flat_body<const FIELDS: usize>(fields: &[Field<'_>; FIELDS], out: &mut 
     for field in fields {
         let (count, bytes, parts): (_, &[u8], &[Bytes]) = match *field {
             Field::Vector { count, bytes } => (count, bytes, &[]),
-            Field::ChunkedBytes(parts) => (field.elements_size(), &[], parts),
+            Field::ChunkedBytes(parts) => (field.vector_data_bytes(), &[], parts),
             _ => continue,
         };
-        out.resize(body + offset_before_boundary(out.len() - body), 0);
+        out.resize(body + align_for_4_byte_prefix(out.len() - body), 0);
         out.extend_from_slice(&u32_bytes(count));
         out.extend_from_slice(bytes);
         for part in parts {
             out.extend_from_slice(part);
         }
-        // A string needs a terminating zero, which is harmless after other vectors.
+        // `FlatBuffers` strings must end in a zero byte. Add one after every vector, since it does no harm elsewhere.
         out.push(0);
     }
 }
 
 /// Returns the first offset from `at` on that lies four bytes before an eight-byte boundary.
 #[inline]
-const fn offset_before_boundary(at: usize) -> usize {
+const fn align_for_4_byte_prefix(at: usize) -> usize {
     (at + 3) / ALIGNMENT * ALIGNMENT + 4
 }
 
@@ -255,7 +255,7 @@ fn bytes_at<const SIZE: usize>(bytes: &[u8], at: usize) -> Option<[u8; SIZE]> {
 /// Writes `value` at offset `next` of the table at `start`. Returns that offset, and advances `next`.
 #[inline]
 fn set_field<const SIZE: usize>(
-    head: &mut [u8; TABLE_END_BYTES_MAX],
+    head: &mut [u8; BYTES_BEFORE_VECTORS_MAX],
     start: usize,
     next: &mut usize,
     value: [u8; SIZE],
@@ -267,7 +267,7 @@ fn set_field<const SIZE: usize>(
 }
 
 #[inline]
-fn put<const SIZE: usize>(head: &mut [u8; TABLE_END_BYTES_MAX], at: usize, bytes: [u8; SIZE]) {
+fn put<const SIZE: usize>(head: &mut [u8; BYTES_BEFORE_VECTORS_MAX], at: usize, bytes: [u8; SIZE]) {
     head[at..at + SIZE].copy_from_slice(&bytes);
 }
 
@@ -298,8 +298,8 @@ const ALIGNMENT: usize = 8;
 /// The maximum number of fields in a written table.
 const FIELDS_MAX: usize = 10;
 
-/// The maximum bytes up to the table's end: root offset, vtable, padding and table.
-const TABLE_END_BYTES_MAX: usize =
+/// The maximum size of what precedes a `FlatBuffers` message's vectors: root offset, vtable, padding and table.
+const BYTES_BEFORE_VECTORS_MAX: usize =
     ROOT_OFFSET_BYTES + 4 + 2 * FIELDS_MAX + ALIGNMENT + VTABLE_OFFSET_BYTES + 8 * FIELDS_MAX;
 
 // Offsets have 32 bits, so their sums cannot overflow a 64-bit `usize`.
@@ -308,13 +308,13 @@ const _: () = assert!(usize::BITS >= 64);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::verified_root;
+    use crate::error::verify_flatbuffer;
     use crate::generated::client as schema;
     use crate::tests::{encode_aligned, sole_frame};
 
     /// The `flatbuffers` library, which verifies every offset and alignment, can read this module's output.
     #[test]
-    fn the_library_reads_flat_tables() {
+    fn flatbuffers_crate_reads_the_hand_encoded_tables() {
         let mut random = fastrand::Rng::with_seed(7);
         for _ in 0..2_000 {
             let rows: Vec<[u8; 24]> = (0..random.usize(..5)).map(|_| [random.u8(..); 24]).collect();
@@ -333,7 +333,8 @@ mod tests {
                 append_flat_frame(FrameKind::Write, &fields, out);
             });
             let body = sole_frame(&frame).body;
-            let write = verified_root::<schema::Write<'_>>(body).expect("written to the format");
+            let write =
+                verify_flatbuffer::<schema::Write<'_>>(body).expect("written to the format");
             assert_eq!((write.request(), write.session(), write.lowest_awaited()), (request, 0, 3));
             assert_eq!((write.group(), write.atomic()), (group, atomic));
             assert!(write.operations().iter().map(|row| row.0).eq(rows.iter().copied()));

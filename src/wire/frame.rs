@@ -12,7 +12,7 @@
 mod encoder;
 
 pub use encoder::append_frame;
-pub(super) use encoder::{FrameEncoder, add_checksums, append_with, finish_frame};
+pub(super) use encoder::{FrameEncoder, add_checksums, append_frame_with, finish_frame};
 
 use sunstar_base::checksum::crc32c;
 
@@ -112,7 +112,7 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    pub(super) fn body_of_kind(&self, wanted: FrameKind) -> Result<&'a [u8], WireError> {
+    pub(super) fn body_if_kind_matches(&self, wanted: FrameKind) -> Result<&'a [u8], WireError> {
         if self.kind == wanted { Ok(self.body) } else { Err(WireError::UnexpectedKind(self.kind)) }
     }
 }
@@ -202,7 +202,7 @@ pub fn trusted_frames(bytes: &[u8]) -> impl Iterator<Item = Frame<'_>> {
 
 /// Returns the last frame of this kind in already verified `bytes`. Reads only the headers of the other frames.
 #[inline]
-pub(super) fn last_of_kind(bytes: &[u8], kind: FrameKind) -> Option<Frame<'_>> {
+pub(super) fn last_frame_of_kind(bytes: &[u8], kind: FrameKind) -> Option<Frame<'_>> {
     let (mut rest, mut last) = (bytes, None);
     while let Some(header) = rest.first_chunk().map(Header::read) {
         if header.kind == kind as u8 {

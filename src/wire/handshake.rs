@@ -5,7 +5,7 @@
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, NodeId, WallTime};
 
 use super::WireError;
-use super::error::verified_root;
+use super::error::verify_flatbuffer;
 use super::frame::{Frame, FrameEncoder, FrameKind};
 use super::generated::handshake as schema;
 
@@ -16,7 +16,7 @@ pub struct ClientHello {
     pub protocol: u32,
     /// The cluster that the client expects, or 0 for any.
     pub cluster: ClusterId,
-    /// The group that the connection mainly serves, whose core takes over the socket; 0 for any core.
+    /// The group that the client will mostly use. The server moves the socket to that group's core; 0 means any core.
     pub group: GroupId,
 }
 
@@ -100,10 +100,10 @@ pub struct PeerHelloReply {
     pub resp_address: Option<String>,
     /// The addresses of the sender's standalone-mode listeners, in the format of `resp_address`.
     pub plain_address: Option<String>,
-    /// For an inquiring node without a cluster: whether the sender has seen a data directory of that node before.
+    /// In a reply to a node that is looking for its cluster: whether the sender has seen it with a data directory.
     pub has_met: bool,
-    /// For an inquiring node without a cluster: whether the sender's data directory was created after the cluster's
-    /// first start.
+    /// Whether the sender's data directory was created after the cluster first started. Meant for a receiver that does
+    /// not belong to a cluster yet.
     pub came_later: bool,
 }
 
@@ -158,16 +158,16 @@ impl ClientHello {
     /// # Errors
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of_kind(FrameKind::ClientHello)?;
-        let hello = verified_root::<schema::ClientHello<'_>>(body)?;
+        let body = frame.body_if_kind_matches(FrameKind::ClientHello)?;
+        let hello = verify_flatbuffer::<schema::ClientHello<'_>>(body)?;
         let (cluster, group) = (ClusterId(hello.cluster()), GroupId(hello.group()));
         Ok(Self { protocol: hello.protocol(), cluster, group })
     }
 
     /// The credentials in a frame, if it is a valid hello that has any.
     pub fn credentials<'a>(frame: &Frame<'a>) -> Option<Credentials<'a>> {
-        let body = frame.body_of_kind(FrameKind::ClientHello).ok()?;
-        let hello = verified_root::<schema::ClientHello<'_>>(body).ok()?;
+        let body = frame.body_if_kind_matches(FrameKind::ClientHello).ok()?;
+        let hello = verify_flatbuffer::<schema::ClientHello<'_>>(body).ok()?;
         Some((hello.user()?.bytes(), hello.password()?.bytes()))
     }
 }
@@ -199,8 +199,8 @@ impl ClientHelloReply {
     /// # Errors
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of_kind(FrameKind::ClientHelloReply)?;
-        let reply = verified_root::<schema::ClientHelloReply<'_>>(body)?;
+        let body = frame.body_if_kind_matches(FrameKind::ClientHelloReply)?;
+        let reply = verify_flatbuffer::<schema::ClientHelloReply<'_>>(body)?;
         Ok(Self {
             protocol: reply.protocol(),
             cluster: ClusterId(reply.cluster()),
@@ -248,8 +248,8 @@ impl PeerHello {
     /// # Errors
     /// If the frame is of another kind or malformed, or its purpose is unknown.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of_kind(FrameKind::PeerHello)?;
-        let hello = verified_root::<schema::PeerHello<'_>>(body)?;
+        let body = frame.body_if_kind_matches(FrameKind::PeerHello)?;
+        let hello = verify_flatbuffer::<schema::PeerHello<'_>>(body)?;
         Ok(Self {
             protocol: hello.protocol(),
             cluster: ClusterId(hello.cluster()),
@@ -294,8 +294,8 @@ impl PeerHelloReply {
     /// # Errors
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
-        let body = frame.body_of_kind(FrameKind::PeerHelloReply)?;
-        let reply = verified_root::<schema::PeerHelloReply<'_>>(body)?;
+        let body = frame.body_if_kind_matches(FrameKind::PeerHelloReply)?;
+        let reply = verify_flatbuffer::<schema::PeerHelloReply<'_>>(body)?;
         Ok(Self {
             protocol: reply.protocol(),
             cluster: ClusterId(reply.cluster()),
@@ -343,16 +343,15 @@ impl Ping {
     /// If the frame is of another kind or malformed.
     pub fn parse(frame: &Frame<'_>) -> Result<Self, WireError> {
         let kind = if frame.kind == FrameKind::Pong { FrameKind::Pong } else { FrameKind::Ping };
-        let ping = verified_root::<schema::Ping<'_>>(frame.body_of_kind(kind)?)?;
+        let ping = verify_flatbuffer::<schema::Ping<'_>>(frame.body_if_kind_matches(kind)?)?;
         let read = |it: &schema::Replaced| Replaced {
             node: NodeId(it.node()),
             incarnation: Incarnation(it.incarnation()),
             generation: it.generation(),
         };
-        let replaced = ping.replaced().into_iter().flatten().map(read).collect();
         Ok(Self {
             number: ping.number(),
-            replaced,
+            replaced: ping.replaced().into_iter().flatten().map(read).collect(),
             clock: WallTime(ping.clock()),
             wants_digest: ping.wants_digest(),
             digest: ping.digest().map_or_else(Vec::new, |it| it.bytes().to_vec()),

@@ -5,7 +5,7 @@ use sunstar_base::limits::{CORES_MAX, NODES_MAX};
 use sunstar_base::{ClusterId, GroupId, NodeId, SLOT_COUNT};
 
 use super::WireError;
-use super::error::{check_count, verified_root};
+use super::error::{check_count, verify_flatbuffer};
 use super::frame::{Frame, FrameEncoder, FrameKind};
 use super::generated::client as schema;
 
@@ -92,7 +92,7 @@ impl NodeView {
         schema::Node::create(body, &args)
     }
 
-    fn decode(node: &schema::Node<'_>) -> Self {
+    fn parse(node: &schema::Node<'_>) -> Self {
         let client_address = node.client_address().to_owned();
         Self { node: NodeId(node.id()), client_address, smp: node.smp() }
     }
@@ -128,8 +128,8 @@ impl GroupView {
 /// If the frame is of another kind, is malformed or exceeds a limit, or if its slot ranges are unordered, overlap, are
 /// out of bounds or name an unknown group.
 pub fn parse_map_reply(frame: &Frame<'_>) -> Result<(u64, ClusterView), WireError> {
-    let body = frame.body_of_kind(FrameKind::MapReply)?;
-    let map = verified_root::<schema::MapReply<'_>>(body)?;
+    let body = frame.body_if_kind_matches(FrameKind::MapReply)?;
+    let map = verify_flatbuffer::<schema::MapReply<'_>>(body)?;
     check_count("nodes", map.nodes().len(), NODES_MAX)?;
     check_count("groups", map.groups().len(), GROUPS_MAX)?;
     check_count("runs of slots", map.slots().len(), usize::from(SLOT_COUNT))?;
@@ -137,16 +137,16 @@ pub fn parse_map_reply(frame: &Frame<'_>) -> Result<(u64, ClusterView), WireErro
     let view = ClusterView {
         cluster: ClusterId(map.cluster()),
         epoch: map.epoch(),
-        nodes: map.nodes().iter().map(|node| NodeView::decode(&node)).collect(),
+        nodes: map.nodes().iter().map(|node| NodeView::parse(&node)).collect(),
         groups: groups.collect::<Result<_, _>>()?,
-        slots: map.slots().iter().copied().map(SlotRun::decode).collect(),
+        slots: map.slots().iter().copied().map(SlotRun::parse).collect(),
     };
     check_slots(&view)?;
     Ok((map.request(), view))
 }
 
 impl SlotRun {
-    fn decode(range: schema::SlotRange) -> Self {
+    fn parse(range: schema::SlotRange) -> Self {
         Self { first: range.first(), last: range.last(), group: GroupId(range.group()) }
     }
 }

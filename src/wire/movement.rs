@@ -6,12 +6,12 @@
 mod message;
 mod order;
 
-pub use message::{InventoryReport, Message, parse_message};
+pub use message::{Message, SlotInventoryReport, parse_message};
 pub use order::{Order, SlotAssignment, parse_order};
 
 use flatbuffers::Vector;
 use sunstar_base::{GroupId, Index, SLOT_COUNT, Slot};
-use sunstar_placement::{HeldSlotRange, State};
+use sunstar_placement::{HeldSlotRange, SlotCopyState};
 
 use super::WireError;
 use super::error::check_count;
@@ -21,7 +21,7 @@ use super::map::SlotRun;
 
 /// The union of the fields of all migration messages and log commands.
 #[derive(Default)]
-struct Fields<'a> {
+struct AllFields<'a> {
     kind: schema::Kind,
     epoch: u64,
     group: GroupId,
@@ -40,7 +40,7 @@ struct Fields<'a> {
     torn: &'a [SlotRun],
 }
 
-impl Fields<'_> {
+impl AllFields<'_> {
     fn encode(&self, kind: FrameKind, out: &mut Vec<u8>) {
         let mut encoder = FrameEncoder::default();
         let run = |run: &SlotRun| schema::Run::new(run.first, run.last, run.group.0);
@@ -48,7 +48,7 @@ impl Fields<'_> {
         let lost: Vec<_> = self.lost.iter().map(run).collect();
         let torn: Vec<_> = self.torn.iter().map(run).collect();
         let groups: Vec<_> = self.groups.iter().map(|group| group.0).collect();
-        let holdings: Vec<_> = self.holdings.iter().map(build_held_range).collect();
+        let holdings: Vec<_> = self.holdings.iter().map(build_held_slot_range).collect();
         let data = (!self.data.is_empty()).then(|| encoder.bytes(self.data));
         let body = encoder.body();
         let args = schema::StepArgs {
@@ -74,17 +74,17 @@ impl Fields<'_> {
     }
 }
 
-fn build_held_range(range: &HeldSlotRange) -> schema::Holding {
+fn build_held_slot_range(range: &HeldSlotRange) -> schema::Holding {
     let state = match range.state {
-        State::StaleCopy => schema::Held::Copied,
-        State::Frozen => schema::Held::Frozen,
-        State::Leaving => schema::Held::Leaving,
-        State::Served => schema::Held::Served,
+        SlotCopyState::StaleCopy => schema::Held::Copied,
+        SlotCopyState::Frozen => schema::Held::Frozen,
+        SlotCopyState::MustMigrateAway => schema::Held::Leaving,
+        SlotCopyState::Served => schema::Held::Served,
     };
     schema::Holding::new(range.epoch, range.first, range.last, state)
 }
 
-fn parse_held_ranges(step: &schema::Step<'_>) -> Result<Vec<HeldSlotRange>, WireError> {
+fn parse_held_slot_ranges(step: &schema::Step<'_>) -> Result<Vec<HeldSlotRange>, WireError> {
     let mut free_from = 0;
     let holding = |holding: &schema::Holding| {
         let (first, last) = (holding.first(), holding.last());
@@ -93,10 +93,10 @@ fn parse_held_ranges(step: &schema::Step<'_>) -> Result<Vec<HeldSlotRange>, Wire
         }
         free_from = last + 1;
         let state = match holding.held() {
-            schema::Held::Copied => State::StaleCopy,
-            schema::Held::Frozen => State::Frozen,
-            schema::Held::Leaving => State::Leaving,
-            schema::Held::Served => State::Served,
+            schema::Held::Copied => SlotCopyState::StaleCopy,
+            schema::Held::Frozen => SlotCopyState::Frozen,
+            schema::Held::Leaving => SlotCopyState::MustMigrateAway,
+            schema::Held::Served => SlotCopyState::Served,
             schema::Held(number) => {
                 return Err(WireError::UnknownValue { what: "the state of a slot", number });
             }
@@ -116,7 +116,7 @@ fn parse_slot(step: &schema::Step<'_>) -> Result<Slot, WireError> {
     Slot::new(number).ok_or(WireError::BadSlotRange { first: number, last: number })
 }
 
-fn read_ranges(runs: Option<Vector<'_, schema::Run>>) -> Result<Vec<SlotRun>, WireError> {
+fn parse_ranges(runs: Option<Vector<'_, schema::Run>>) -> Result<Vec<SlotRun>, WireError> {
     let Some(runs) = runs else { return Ok(Vec::new()) };
     check_count("runs of slots", runs.len(), usize::from(SLOT_COUNT))?;
     let mut free_from = 0;
@@ -134,6 +134,7 @@ fn read_ranges(runs: Option<Vector<'_, schema::Run>>) -> Result<Vec<SlotRun>, Wi
 #[cfg(test)]
 mod tests {
     use sunstar_base::{ClusterVersion, NodeId};
+    use sunstar_placement::SlotCopyState::{Frozen, MustMigrateAway, Served, StaleCopy};
 
     use super::*;
     use crate::tests::{encode_aligned, sole_frame};
@@ -147,8 +148,9 @@ mod tests {
         let (slot, name) = (Slot::new(7).expect("a slot"), Index(11));
         let (gained, lost) =
             (vec![slot_range(0, 3, 2), slot_range(9, 9, 3)], vec![slot_range(4, 8, 1)]);
+        let slots = gained.clone();
         let assignment =
-            SlotAssignment { epoch: 8, round: 5, halt_index: name, slots: gained.clone() };
+            SlotAssignment { epoch: 8, round: 5, migration_halt_log_index: name, slots };
         let orders = [
             Order::Recovered { lost_groups: vec![GroupId(2), GroupId(7)] },
             Order::Halt { round: 5 },
@@ -164,7 +166,7 @@ mod tests {
             Order::BeginEpoch { epoch: 3, gained_slots: gained.clone(), lost_slots: lost.clone() },
             Order::Adopt {
                 epoch: 9,
-                created_epoch: 2,
+                group_creation_epoch: 2,
                 owned_slots: gained.clone(),
                 lost_slots: lost.clone(),
             },
@@ -172,7 +174,7 @@ mod tests {
             Order::Thaw { slot, freeze_index: name },
             Order::Piece { epoch: 3, bytes: b"piece" },
             Order::Serve { epoch: 3, slot, transfer: name },
-            Order::RestartArrival { epoch: 3, slot, transfer_id: name },
+            Order::RestartArrival { epoch: 3, slot, transfer: name },
             Order::Freeze { epoch: 3, slot },
             Order::Drop { epoch: 3, slot, freeze_index: name },
             Order::MembersSettled { epoch: 3 },
@@ -189,22 +191,22 @@ mod tests {
             let buffer = encode_aligned(|out| order.encode(out));
             let frame = sole_frame(&buffer);
             let raises = matches!(order, Order::Raise { .. }).then_some(ClusterVersion::SECOND);
-            assert_eq!(Order::raised_version(frame.bytes), raises);
+            assert_eq!(Order::new_cluster_version(frame.bytes), raises);
             assert_eq!(parse_order(&frame), Ok(Some(order)));
         }
         let group = GroupId(5);
         let holding = |(state, first)| HeldSlotRange { first, last: first + 1, state, epoch: 4 };
-        let states = [State::StaleCopy, State::Frozen, State::Leaving, State::Served];
+        let states = [StaleCopy, Frozen, MustMigrateAway, Served];
         let ranges = states.into_iter().zip([0, 2, 7, 9]).map(holding).collect();
         let messages = [
             Message::Census { round: 5 },
             Message::Award(assignment),
-            Message::Inventory(InventoryReport {
+            Message::Inventory(SlotInventoryReport {
                 group,
                 epoch: 4,
                 map_epoch: 6,
                 round: 5,
-                halt_index: name,
+                migration_halt_log_index: name,
                 lost_groups: vec![GroupId(2)],
                 inventory: sunstar_placement::SlotInventory { is_force_recovered: true, ranges },
                 txn_records: b"traces".to_vec(),
@@ -219,7 +221,7 @@ mod tests {
             Message::LinkBroken { node: NodeId(6), unreachable: &[] },
             Message::LinkBroken { node: NodeId(6), unreachable: &[[1; 8], [2; 8]] },
             Message::PieceSent { epoch: 3, slot, transfer: name, bytes: b"piece" },
-            Message::ArrivalUnknown { epoch: 3, slot, transfer_id: name },
+            Message::SourceForgotTransfer { epoch: 3, slot, transfer: name },
             Message::TakenAsked { epoch: 3, group, slots: lost.clone() },
             Message::Offer { epoch: 3, group, slots: lost.clone() },
             Message::Refused { epoch: 3, slots: lost.clone() },
@@ -229,8 +231,7 @@ mod tests {
         ];
         for message in messages {
             let buffer = encode_aligned(|out| message.encode(out));
-            let frame = sole_frame(&buffer);
-            assert_eq!(parse_message(&frame), Ok(Some(message)));
+            assert_eq!(parse_message(&sole_frame(&buffer)), Ok(Some(message)));
         }
     }
 
@@ -243,8 +244,7 @@ mod tests {
         ] {
             let buffer =
                 encode_aligned(|out| Message::Taken { epoch: 1, slots: wrong }.encode(out));
-            let frame = sole_frame(&buffer);
-            let read = parse_message(&frame).map(|_| ());
+            let read = parse_message(&sole_frame(&buffer)).map(|_| ());
             assert!(matches!(read, Err(WireError::BadSlotRange { .. })), "{read:?}");
         }
     }

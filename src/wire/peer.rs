@@ -36,7 +36,7 @@ pub struct PeerClock {
     /// The sender's wall clock.
     pub wall_time: WallTime,
     /// The sender's monotonic clock, sampled together with `wall_time`.
-    pub clock: Time,
+    pub monotonic_time: Time,
 }
 
 /// One entry of a Raft log; its index follows from its place in the message.
@@ -182,16 +182,16 @@ pub enum PeerBody<'a> {
         /// The request ID, which the response echoes.
         request: u64,
     },
-    /// Answer to `Survey`.
+    /// Reports the sender's term and log position to a voter that may have lost data, in response to `Survey`.
     SurveyResponse {
         /// The ID of the request.
         request: u64,
-        /// Whether the sender is sure that data loss has not rolled back its term.
+        /// Whether the sender's term can be trusted. False if the sender may itself have lost a higher term with its data.
         certain: bool,
         /// Whether the sender has no stored Raft term, as with a blank disk.
         blank: bool,
         /// The term and index of the sender's last entry, if it is the leader.
-        last: Option<(Term, Index)>,
+        last_entry: Option<(Term, Index)>,
     },
     /// A chunk of a snapshot of the group's state. Chunks are sent in order.
     SnapshotChunk {
@@ -241,7 +241,7 @@ pub enum PeerBody<'a> {
         body: &'a [u8],
     },
     /// A message with which a group's replicas compare the hashes of their state machines.
-    State(HashMessage),
+    State(StateHashMessage),
     /// Members of a group reserve memory for it.
     Room(MemoryMessage<'a>),
     /// Synchronizes the table of ACL users.
@@ -257,7 +257,7 @@ pub enum PeerBody<'a> {
     },
     /// A slot migration message from another group's leader to this group's.
     Movement {
-        /// A frame: see [`parse_message`](crate::movement::parse_message).
+        /// An encoded slot migration message: see [`parse_message`](crate::movement::parse_message).
         body: &'a [u8],
         /// The sending group.
         sender: GroupId,
@@ -274,7 +274,7 @@ pub enum PeerBody<'a> {
 
 /// A message with which replicas compare the hashes of their states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HashMessage {
+pub enum StateHashMessage {
     /// The leader asks for the hash of the state after an entry.
     Ask {
         /// The log index at which the states are compared.
@@ -321,7 +321,7 @@ pub struct UsersMessage<'a> {
     pub stored: u64,
     /// Whether the receiver must respond, including its table of ACL users if that is newer.
     pub asks: bool,
-    /// The encoded table of version `held`, or empty.
+    /// The sender's encoded table of ACL users, at the version in the field `held`; empty if it is not included.
     pub table: &'a [u8],
 }
 

@@ -13,12 +13,12 @@ mod policy;
 mod state;
 
 pub use answer::{Answer, decode_answer, encode_answer};
-pub use command::{author_of_command, decode_command, encode_command, encode_command_by};
+pub use command::{author_of_command, decode_command, encode_command, encode_command_with_author};
 pub use state::{decode_master, encode_master};
 // The encoded types, re-exported under the names of the schema's tables.
 pub use sunstar_placement::{
-    Change, Command, GroupInfo as Group, Handover, Layout, MapParts as Map, MasterParts as Master,
-    NodeInfo as Node, Reason, Refusal,
+    Change, ChangeReason, Command, GroupInfo as Group, Handover, Layout, MapParts as Map,
+    MasterParts as Master, NodeInfo as Node, Refusal,
 };
 
 use flatbuffers::{FlatBufferBuilder, ForwardsUOffset, Vector, WIPOffset};
@@ -28,7 +28,7 @@ use sunstar_placement::{PlacementError, ShardMap, SlotRange};
 
 use self::layout::{build_layout, parse_layout};
 use super::WireError;
-use super::error::{check_count, verified_root};
+use super::error::{check_count, verify_flatbuffer};
 use super::generated::map as schema;
 
 /// Why a shard map or other shard master data cannot be decoded.
@@ -39,7 +39,7 @@ pub enum MapBytesError {
     Wire(#[from] WireError),
     /// The encoding is well-formed, but its content is invalid.
     #[error("a shard map that cannot be: {0}")]
-    Placement(#[from] PlacementError),
+    InvalidContent(#[from] PlacementError),
 }
 
 /// The maximum number of groups or slot ranges in one list.
@@ -65,7 +65,7 @@ fn encode_map_parts(map: &Map) -> Vec<u8> {
 }
 
 fn decode_map_parts(bytes: &[u8]) -> Result<Map, WireError> {
-    parse_map(&verified_root::<schema::Map<'_>>(&aligned_copy(bytes))?)
+    parse_map(&verify_flatbuffer::<schema::Map<'_>>(&AlignedBuf::copy_of(bytes))?)
 }
 
 fn build_map(map: &Map, body: &mut Body) -> WIPOffset<schema::Map<'static>> {
@@ -97,16 +97,16 @@ fn parse_map(map: &schema::Map<'_>) -> Result<Map, WireError> {
         meta: parse_group(&map.meta())?,
         groups: parse_groups(Some(map.groups()))?,
         slot_ranges: parse_ranges(Some(map.slots()))?,
-        draining: node_ids_of(Some(map.draining()))?,
+        draining: parse_node_ids(Some(map.draining()))?,
         leaving: parse_group_ids(Some(map.leaving()))?,
         handovers: parse_handovers(map.handovers())?,
         layout: parse_layout(map.layout())?,
     })
 }
 
-fn build_handover(handover: &Handover, body: &mut Body) -> WIPOffset<schema::Handover<'static>> {
-    let slots = Some(build_ranges(&handover.ranges, body));
-    schema::Handover::create(body, &schema::HandoverArgs { epoch: handover.epoch, slots })
+fn build_handover(it: &Handover, body: &mut Body) -> WIPOffset<schema::Handover<'static>> {
+    let slots = Some(build_ranges(&it.ranges, body));
+    schema::Handover::create(body, &schema::HandoverArgs { epoch: it.epoch, slots })
 }
 
 fn parse_handovers(all: TableVector<'_, schema::Handover<'_>>) -> Result<Vec<Handover>, WireError> {
@@ -119,17 +119,12 @@ fn parse_handovers(all: TableVector<'_, schema::Handover<'_>>) -> Result<Vec<Han
 
 type Body = FlatBufferBuilder<'static>;
 type VectorOffset<T> = WIPOffset<Vector<'static, T>>;
-type TablesOffset<T> = VectorOffset<ForwardsUOffset<T>>;
+type TableVectorOffset<T> = VectorOffset<ForwardsUOffset<T>>;
 type TableVector<'a, T> = Option<Vector<'a, ForwardsUOffset<T>>>;
 
 fn finish_body<T>(mut body: Body, root: WIPOffset<T>) -> Vec<u8> {
     body.finish_minimal(root);
     body.finished_data().to_vec()
-}
-
-/// Copies `bytes` into an eight-byte aligned buffer, so that integers can be read in place.
-fn aligned_copy(bytes: &[u8]) -> AlignedBuf {
-    AlignedBuf::copy_of(bytes)
 }
 
 fn build_node(node: &Node, body: &mut Body) -> WIPOffset<schema::Node<'static>> {
@@ -161,7 +156,7 @@ fn build_group(group: &Group, body: &mut Body) -> WIPOffset<schema::Group<'stati
         founders: have_changed.then(|| build_node_ids(&group.founders, body)),
         born: group.born,
         members_epoch: group.members_epoch,
-        incarnations: build_identities(&group.incarnations, body),
+        incarnations: build_node_incarnations(&group.incarnations, body),
     };
     schema::Group::create(body, &args)
 }
@@ -169,16 +164,16 @@ fn build_group(group: &Group, body: &mut Body) -> WIPOffset<schema::Group<'stati
 fn parse_group(group: &schema::Group<'_>) -> Result<Group, WireError> {
     Ok(Group {
         id: GroupId(group.id()),
-        members: node_ids_of(Some(group.members()))?,
+        members: parse_node_ids(Some(group.members()))?,
         preferred_leader: NodeId(group.leader()),
-        founders: node_ids_of(Some(group.founders().unwrap_or(group.members())))?,
+        founders: parse_node_ids(Some(group.founders().unwrap_or(group.members())))?,
         born: group.born(),
         members_epoch: group.members_epoch(),
-        incarnations: parse_identities(group.incarnations())?,
+        incarnations: parse_node_incarnations(group.incarnations())?,
     })
 }
 
-fn build_nodes(nodes: &[Node], body: &mut Body) -> TablesOffset<schema::Node<'static>> {
+fn build_nodes(nodes: &[Node], body: &mut Body) -> TableVectorOffset<schema::Node<'static>> {
     let nodes: Vec<_> = nodes.iter().map(|node| build_node(node, body)).collect();
     body.create_vector(&nodes)
 }
@@ -188,7 +183,7 @@ fn parse_nodes(nodes: TableVector<'_, schema::Node<'_>>) -> Result<Vec<Node>, Wi
     nodes.into_iter().flatten().map(|node| parse_node(&node)).collect()
 }
 
-fn build_groups(groups: &[Group], body: &mut Body) -> TablesOffset<schema::Group<'static>> {
+fn build_groups(groups: &[Group], body: &mut Body) -> TableVectorOffset<schema::Group<'static>> {
     let groups: Vec<_> = groups.iter().map(|group| build_group(group, body)).collect();
     body.create_vector(&groups)
 }
@@ -200,8 +195,7 @@ fn parse_groups(groups: TableVector<'_, schema::Group<'_>>) -> Result<Vec<Group>
 
 fn build_ranges(runs: &[SlotRange], body: &mut Body) -> VectorOffset<schema::SlotRun> {
     let runs = runs.iter().map(|&(first, last, group)| schema::SlotRun::new(first, last, group.0));
-    let runs: Vec<_> = runs.collect();
-    body.create_vector(&runs)
+    body.create_vector(&runs.collect::<Vec<_>>())
 }
 
 fn parse_ranges(runs: Option<Vector<'_, schema::SlotRun>>) -> Result<Vec<SlotRange>, WireError> {
@@ -214,23 +208,21 @@ fn build_node_ids(ids: &[NodeId], body: &mut Body) -> VectorOffset<u64> {
     body.create_vector_from_iter(ids.iter().map(|id| id.0))
 }
 
-fn node_ids_of(ids: Option<Vector<'_, u64>>) -> Result<Vec<NodeId>, WireError> {
+fn parse_node_ids(ids: Option<Vector<'_, u64>>) -> Result<Vec<NodeId>, WireError> {
     check_count("nodes", ids.map_or(0, |ids| ids.len()), NODES_MAX)?;
     Ok(ids.into_iter().flatten().map(NodeId).collect())
 }
 
 /// Encodes a list of node incarnations. An empty list is omitted.
-fn build_identities(
+fn build_node_incarnations(
     list: &[(NodeId, Incarnation)],
     body: &mut Body,
 ) -> Option<VectorOffset<schema::Identity>> {
-    let identity =
-        |&(node, incarnation): &(NodeId, Incarnation)| schema::Identity::new(node.0, incarnation.0);
-    let list: Vec<_> = list.iter().map(identity).collect();
+    let list: Vec<_> = list.iter().map(|(node, it)| schema::Identity::new(node.0, it.0)).collect();
     (!list.is_empty()).then(|| body.create_vector(&list))
 }
 
-fn parse_identities(
+fn parse_node_incarnations(
     list: Option<Vector<'_, schema::Identity>>,
 ) -> Result<Vec<(NodeId, Incarnation)>, WireError> {
     check_count("nodes", list.map_or(0, |list| list.len()), NODES_MAX)?;

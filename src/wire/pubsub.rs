@@ -13,7 +13,7 @@ use super::WireError;
 use super::backup::FieldReader;
 
 /// The maximum bytes of names in one acknowledgement: enough for the `CLIENT LIST` lines of about 25,000 clients.
-pub const NAMES_BYTES_MAX: usize = 8 << 20;
+pub const NAME_LIST_REPLY_BYTES_MAX: usize = 8 << 20;
 
 /// The maximum bytes of a batch, not counting a [long message](Batch::long_message). It easily fits a peer frame.
 pub const BATCH_BYTES_MAX: usize = 6 << 20;
@@ -75,7 +75,7 @@ impl ChannelFilter {
     pub const ALL: Self = Self([u8::MAX; Self::BYTES]);
 
     /// Returns the filter bit that represents a subscription.
-    pub fn bit_of(kind: Kind, name: &[u8]) -> usize {
+    pub fn subscription_bit_index(kind: Kind, name: &[u8]) -> usize {
         if kind == Kind::Pattern { 0 } else { 1 + crc32c(name) as usize % (8 * Self::BYTES - 1) }
     }
 
@@ -103,15 +103,15 @@ pub enum Request<'a> {
     Configure(KeyspaceEventsConfig),
     /// Reports that requests were dropped. Holds the age of the last dropped request.
     MessagesLost(Micros),
-    /// Announce a long message of the given length for this channel. Its chunks follow only if the response counts a
-    /// subscriber.
-    Begin(BatchId, Kind, &'a [u8], u32),
+    /// Announces a Pub/Sub message of the given length that will be sent in chunks. The chunks follow only if the
+    /// receiver reports a subscriber to the channel.
+    BeginLongMessage(BatchId, Kind, &'a [u8], u32),
     /// A chunk of a long message, at this offset. After the last chunk, deliver the message and count the receivers.
     Chunk(BatchId, u32, &'a [u8]),
     /// Execute a forwarded command, such as `CLIENT KILL`. The fields are its sender's client ID and its RESP bytes.
     Command(u64, &'a [u8]),
     /// For the brokers of one node: from now on, this core needs only the messages that match this filter.
-    SetFilter(CoreId, &'a [u8; ChannelFilter::BYTES]),
+    SetChannelFilter(CoreId, &'a [u8; ChannelFilter::BYTES]),
 }
 
 /// Encoded requests, known to be well-formed.
@@ -128,11 +128,11 @@ pub struct PubSubReply {
     pub match_count: u32,
     /// The channel names for [`Request::ListChannels`], or the output of a forwarded command such as `CLIENT LIST`.
     pub names: BTreeSet<Vec<u8>>,
-    /// Whether names were omitted because they exceed [`NAMES_BYTES_MAX`].
+    /// Whether names were omitted because they exceed [`NAME_LIST_REPLY_BYTES_MAX`].
     pub is_partial: bool,
 }
 
-/// Identifies a batch among those that one core sends to another, or a long message among all.
+/// The ID of a Pub/Sub batch, unique per pair of sending and receiving cores. A long message's is globally unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BatchId {
     /// An ID that changes whenever the sender restarts.
@@ -150,13 +150,13 @@ pub enum Packet {
     Ack(BatchId, Vec<PubSubReply>),
 }
 
-/// Which nodes' gateways get a batch. The submitter's node always does.
+/// Which nodes receive a batch of Pub/Sub requests. The sender's own node is always included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipients {
     /// Only the submitter's node.
     Node,
     /// The members of this group.
-    Group(GroupId),
+    GroupMembers(GroupId),
     /// All nodes of the cluster.
     Cluster,
 }
@@ -166,15 +166,15 @@ pub enum Recipients {
 pub enum ToBroker {
     /// Sends a batch of requests to these nodes' gateways. The number is a ticket, which the response echoes.
     Submit(u64, Recipients, Batch),
-    /// The answers to [`ToGateway::ServeBatch`].
-    BatchServed(BatchId, Vec<PubSubReply>),
+    /// The answers to [`ToGateway::RequestBatch`].
+    BatchReplies(BatchId, Vec<PubSubReply>),
 }
 
 /// A message from a broker to its core's gateway.
 #[derive(Debug)]
 pub enum ToGateway {
     /// Requests for the gateway to serve. No more follow until they are answered.
-    ServeBatch(BatchId, Batch),
+    RequestBatch(BatchId, Batch),
     /// The result of the batch with this ticket: for each request, the merged responses of all gateways.
     BatchDone(u64, Vec<PubSubReply>),
     /// The batch with this ticket was not executed, because the cluster version is too old.
@@ -185,7 +185,7 @@ impl ToGateway {
     /// The answer of a core that has no gateway.
     pub const fn empty_response(&self) -> Option<ToBroker> {
         match self {
-            Self::ServeBatch(id, _) => Some(ToBroker::BatchServed(*id, Vec::new())),
+            Self::RequestBatch(id, _) => Some(ToBroker::BatchReplies(*id, Vec::new())),
             _ => None,
         }
     }
@@ -215,7 +215,7 @@ impl Batch {
                 out.push(4);
                 out.extend(age.0.to_le_bytes());
             }
-            Request::Begin(id, kind, channel, length) => {
+            Request::BeginLongMessage(id, kind, channel, length) => {
                 named(5, kind, &[channel]);
                 id.write(out);
                 out.extend(length.to_le_bytes());
@@ -231,7 +231,7 @@ impl Batch {
                 out.extend(caller.to_le_bytes());
                 push_blob(out, command);
             }
-            Request::SetFilter(core, interest) => {
+            Request::SetChannelFilter(core, interest) => {
                 out.push(8);
                 out.extend(core.0.to_le_bytes());
                 push_blob(out, interest);
@@ -333,7 +333,7 @@ impl Packet {
         let (Self::Batch(id, _) | Self::Ack(id, _)) = self;
         let mut out = vec![matches!(self, Self::Ack(..)).into()];
         id.write(&mut out);
-        let mut remaining = NAMES_BYTES_MAX;
+        let mut remaining = NAME_LIST_REPLY_BYTES_MAX;
         match self {
             Self::Batch(_, batch) => out.extend_from_slice(&batch.bytes),
             Self::Ack(_, answers) => {
@@ -382,7 +382,7 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
         4 => Request::MessagesLost(Micros(fields.u64()?)),
         5 => {
             let (kind, channel) = (kind(fields.u8()?)?, fields.blob()?);
-            Request::Begin(BatchId::read(fields)?, kind, channel, fields.u32()?)
+            Request::BeginLongMessage(BatchId::read(fields)?, kind, channel, fields.u32()?)
         }
         6 => Request::Chunk(BatchId::read(fields)?, fields.u32()?, fields.blob()?),
         7 => Request::Command(fields.u64()?, fields.blob()?),
@@ -390,7 +390,7 @@ fn read_request<'a>(fields: &mut FieldReader<'a>) -> Result<Request<'a>, WireErr
             let core = CoreId(u16::from_le_bytes([fields.u8()?, fields.u8()?]));
             let filter =
                 fields.blob()?.try_into().map_err(|_| unknown_tag("form of request", 8))?;
-            Request::SetFilter(core, filter)
+            Request::SetChannelFilter(core, filter)
         }
         tag => return Err(unknown_tag("request", tag)),
     })
@@ -404,7 +404,7 @@ fn unknown_tag(what: &str, tag: u8) -> WireError {
 mod tests {
     use super::*;
 
-    const BATCH_ID: BatchId = BatchId { run_id: 1, number: 2 };
+    const SAMPLE_BATCH_ID: BatchId = BatchId { run_id: 1, number: 2 };
 
     #[test]
     fn requests_round_trip_unless_truncated() {
@@ -415,13 +415,13 @@ mod tests {
             Request::ListChannels(Kind::Pattern, b"*"),
             Request::Configure(KeyspaceEventsConfig { set_at: 3, classes, to_all_nodes: true }),
             Request::MessagesLost(Micros(4)),
-            Request::Begin(BATCH_ID, Kind::Channel, b"news", 5 << 20),
-            Request::Chunk(BATCH_ID, 1 << 20, b"bytes"),
+            Request::BeginLongMessage(SAMPLE_BATCH_ID, Kind::Channel, b"news", 5 << 20),
+            Request::Chunk(SAMPLE_BATCH_ID, 1 << 20, b"bytes"),
             Request::Command(5, b"command"),
-            Request::SetFilter(CoreId(300), &ChannelFilter::ALL.0),
+            Request::SetChannelFilter(CoreId(300), &ChannelFilter::ALL.0),
         ] {
             assert!(Batch::from(request).requests().eq([request]));
-            let packet = Packet::Batch(BATCH_ID, request.into());
+            let packet = Packet::Batch(SAMPLE_BATCH_ID, request.into());
             let bytes = packet.encode();
             assert_eq!(Packet::parse(&bytes), Ok(packet));
             assert!((18..bytes.len()).all(|length| Packet::parse(&bytes[..length]).is_err()));
@@ -432,10 +432,10 @@ mod tests {
     fn an_acknowledgement_says_which_names_did_not_fit() {
         let answer =
             |size| PubSubReply { match_count: 7, names: [vec![0; size]].into(), is_partial: false };
-        let half = || answer(NAMES_BYTES_MAX / 2);
-        let bytes = Packet::Ack(BATCH_ID, vec![half(), half(), answer(1)]).encode();
+        let half = || answer(NAME_LIST_REPLY_BYTES_MAX / 2);
+        let bytes = Packet::Ack(SAMPLE_BATCH_ID, vec![half(), half(), answer(1)]).encode();
         let partial = PubSubReply { match_count: 7, is_partial: true, ..PubSubReply::default() };
-        let expected = Packet::Ack(BATCH_ID, vec![half(), partial, answer(1)]);
+        let expected = Packet::Ack(SAMPLE_BATCH_ID, vec![half(), partial, answer(1)]);
         assert!(Packet::parse(&bytes) == Ok(expected));
     }
 }

@@ -1,13 +1,12 @@
 //! Runs valid and corrupted frames of every kind through every parser.
 
-use crate::peer::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{
     AlignedBuf, ClusterId, CoreId, GroupId, Incarnation, Index, Micros, NodeId, Sequence,
     SessionId, Slot, Term, Time,
 };
 
-use super::allowance::{GrowthLimitView, OnMemoryFull, encode_allowance};
+use super::allowance::{OnMemoryFull, StateSizeLimitView, encode_size_limit};
 use super::backup::{BackupRequest, BackupStep, FetchRequest};
 use super::client::{
     self, Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request,
@@ -20,7 +19,8 @@ use super::handshake::{
 use super::map::{ClusterView, GroupView, NodeView, SlotRun, parse_map_reply};
 use super::movement;
 use super::peer::{
-    AppendHead, HashMessage, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal, parse_peer_batch,
+    AppendHead, MemoryMessage, MemoryOffer, PeerBatchBuilder, PeerBody, PeerEntry, PeerRefusal,
+    ReservationStatus, ReserveRequest, StateHashMessage, parse_peer_batch,
 };
 
 pub(super) fn sole_frame(buffer: &AlignedBuf) -> Frame<'_> {
@@ -83,7 +83,7 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
     let (last, committed) = (Some((Term(3), Index(9))), (Term(7), Index(8)));
     let refused = |reason, leader| Err(PeerRefusal { reason, leader });
     let offer =
-        |verdict| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, verdict, memory: 3 });
+        |status| MemoryMessage::Offer(MemoryOffer { number: 1, bytes: 2, status, memory_limit: 3 });
     vec![
         PeerBody::Room(MemoryMessage::Ask(reserve)),
         PeerBody::Room(MemoryMessage::Ask(ReserveRequest { fence: Some(last_index), ..reserve })),
@@ -95,7 +95,7 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::Room(MemoryMessage::Reclaim),
         PeerBody::Room(MemoryMessage::Survey { number: 3 }),
         PeerBody::Room(report),
-        PeerBody::Room(MemoryMessage::Evict { bytes: 3, data: 4, rank_min: 5 }),
+        PeerBody::Room(MemoryMessage::Evict { bytes: 3, data: 4, coldness_min: 5 }),
         PeerBody::Room(MemoryMessage::Stalled { bytes: 6 }),
         PeerBody::PreVote { last_index, last_term },
         PeerBody::PreVoteResponse { granted: true },
@@ -112,8 +112,8 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         heartbeat_response(11, Micros(0), Time(8), true),
         heartbeat_response(12, Micros(7), Time(u64::MAX), false),
         PeerBody::Survey { request: 18 },
-        PeerBody::SurveyResponse { request: 18, certain: true, blank: false, last: None },
-        PeerBody::SurveyResponse { request: 18, certain: false, blank: true, last },
+        PeerBody::SurveyResponse { request: 18, certain: true, blank: false, last_entry: None },
+        PeerBody::SurveyResponse { request: 18, certain: false, blank: true, last_entry: last },
         PeerBody::ReadIndex { request: 12 },
         PeerBody::ReadIndexResponse { request: 12, index: Some(Index(0)) },
         PeerBody::ReadIndexResponse { request: 13, index: None },
@@ -126,12 +126,12 @@ pub(super) fn sample_bodies() -> Vec<PeerBody<'static>> {
         PeerBody::Whereabouts { committed, leader: NodeId(4), configuration: b"members" },
         PeerBody::AdminRequest { request: 17, body: b"{}" },
         PeerBody::AdminReply { request: 17, body: b"{\"ok\":true}" },
-        PeerBody::State(HashMessage::Ask { index: Index(18) }),
-        PeerBody::State(HashMessage::Answer { index: Index(18), hash: 19 }),
-        PeerBody::State(HashMessage::Quarantined { index: Index(18) }),
-        PeerBody::State(HashMessage::Verdict { index: Index(18), hash: 20 }),
-        PeerBody::State(HashMessage::Undecided { index: Index(18), hash: 19 }),
-        PeerBody::State(HashMessage::Wants),
+        PeerBody::State(StateHashMessage::Ask { index: Index(18) }),
+        PeerBody::State(StateHashMessage::Answer { index: Index(18), hash: 19 }),
+        PeerBody::State(StateHashMessage::Quarantined { index: Index(18) }),
+        PeerBody::State(StateHashMessage::Verdict { index: Index(18), hash: 20 }),
+        PeerBody::State(StateHashMessage::Undecided { index: Index(18), hash: 19 }),
+        PeerBody::State(StateHashMessage::Wants),
         PeerBody::Map { epoch: 3, body: b"map" },
         PeerBody::Movement { body: b"said", sender: GroupId(4), sent: 1 },
         PeerBody::SnapshotChunk {
@@ -203,7 +203,6 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         epoch: 6,
         address: Some("host:7401".to_owned()),
     };
-    let map = Some((7, b"map".to_vec()));
     let reply = PeerHelloReply {
         protocol: 1,
         cluster,
@@ -211,7 +210,7 @@ fn sample_handshakes() -> Vec<AlignedBuf> {
         incarnation,
         smp,
         refusal,
-        map,
+        map: Some((7, b"map".to_vec())),
         resp_address: Some("host:6379".to_owned()),
         plain_address: Some("host:6380".to_owned()),
         has_met: true,
@@ -271,12 +270,11 @@ fn sample_frames() -> Vec<AlignedBuf> {
     frames.push(encode_aligned(|out| message.encode(out)));
     let fetch = FetchRequest { index: Index(8), bytes: 9, next_chunk: 1, slots: vec![(slot, 7)] };
     let (group, step) = (run.group, BackupStep::Fetch(fetch));
+    let backup = BackupRequest { request: 1, group, backup_id: 2, step };
+    frames.push(encode_aligned(|out| backup.encode(out)));
+    // Leave the list of memory reservations empty: it has no length field, so the parser could not detect truncation.
     frames.push(encode_aligned(|out| {
-        BackupRequest { request: 1, group, backup_id: 2, step }.encode(out);
-    }));
-    // List no memory reservations: they fill the rest of the body, so a truncated list would go undetected.
-    frames.push(encode_aligned(|out| {
-        encode_allowance(9, OnMemoryFull::Reject, None, std::iter::empty(), out);
+        encode_size_limit(9, OnMemoryFull::Reject, None, std::iter::empty(), out);
     }));
     frames
 }
@@ -321,7 +319,7 @@ fn describe_frame(frame: &Frame<'_>) -> Result<String, super::WireError> {
         FrameKind::Movement => format!("{:?}", movement::parse_message(frame)?),
         FrameKind::Allowance => {
             let too_short = || super::WireError::Malformed("it is too short".into());
-            format!("{:?}", GrowthLimitView::parse(frame).ok_or_else(too_short)?)
+            format!("{:?}", StateSizeLimitView::parse(frame).ok_or_else(too_short)?)
         }
         FrameKind::MapReply => format!("{:?}", parse_map_reply(frame)?),
         FrameKind::ClientHello => format!("{:?}", ClientHello::parse(frame)?),
@@ -400,9 +398,8 @@ fn a_body_of_any_content_is_read_or_refused() {
         let mut body = AlignedBuf::copy_of(whole.body);
         for position in 0..body.len() {
             let original = body[position];
-            for byte in
-                [0, 1, 0x7f, 0x80, 0xff, original ^ 4, original.wrapping_add(8), random.u8(..)]
-            {
+            let noise = random.u8(..);
+            for byte in [0, 1, 0x7f, 0x80, 0xff, original ^ 4, original.wrapping_add(8), noise] {
                 body.as_mut_slice()[position] = byte;
                 refused += usize::from(describe_frame(&Frame { body: &body, ..whole }).is_err());
             }

@@ -5,17 +5,17 @@ pub(crate) mod world;
 
 use sunstar::base::{Index, Micros};
 use sunstar::wire::backup::{BackupStep, SNAPSHOT_LIFETIME};
-use sunstar_backup::{BackupError, BackupIo, Replica, Request};
+use sunstar_backup::{BackupError, BackupIo, ReplicaId, Request};
 
 use self::world::World;
 use super::cluster::{G1, seeds};
 
-fn first_leader(world: &World) -> Replica {
-    Replica { group: G1, node: world.cluster.leader(G1).expect("settled") }
+fn first_leader(world: &World) -> ReplicaId {
+    ReplicaId { group: G1, node: world.cluster.leader(G1).expect("settled") }
 }
 
 /// Runs `rounds` rounds and returns the index at which `replica` answers a read.
-fn index_after(world: &mut World, replica: Replica, rounds: usize) -> Index {
+fn index_after(world: &mut World, replica: ReplicaId, rounds: usize) -> Index {
     world.run(rounds);
     world.exchange(&[(replica, Request::Read)]).remove(0).expect("reads go on").index
 }
@@ -25,7 +25,7 @@ fn storm(mut world: World) -> Result<(), String> {
     let mut backup = world.open_backup();
     world.is_stormy = true;
     for _ in 0..25 {
-        match backup.add_point(&mut world) {
+        match backup.add_restore_point(&mut world) {
             Err(BackupError::Fatal(cause)) => panic!("{cause}"),
             // After a failure the program is sometimes restarted.
             Err(_) if world.random.bool() => backup = world.open_backup(),
@@ -77,7 +77,10 @@ fn a_pause_is_renewed_once_late_pins_have_outlasted_two() {
     world.run(100);
     world.pin_rounds = 1_250;
     let mut backup = world.open_backup();
-    assert_eq!([(); 3].map(|()| backup.add_point(&mut world).is_ok()), [false, false, true]);
+    assert_eq!(
+        [(); 3].map(|()| backup.add_restore_point(&mut world).is_ok()),
+        [false, false, true]
+    );
     assert_eq!(world.check_cuts(), Ok(()));
     let replica = first_leader(&world);
     let [before, after] = [0, 100].map(|rounds| index_after(&mut world, replica, rounds));
@@ -89,7 +92,7 @@ fn a_value_that_does_not_match_its_hash_ends_the_backup() {
     let mut world = World::new(1);
     world.run(100);
     world.corrupts_values = true;
-    let result = world.open_backup().add_point(&mut world);
+    let result = world.open_backup().add_restore_point(&mut world);
     assert!(matches!(result, Err(BackupError::Fatal(_))), "{result:?}");
 }
 

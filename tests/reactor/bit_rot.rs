@@ -81,6 +81,6 @@ pub(crate) fn offset(batch: &BatchView) -> usize {
 fn length(batch: &BatchView) -> usize {
     let payloads: u64 = batch.records.iter().map(|record| record.bytes).sum();
     let length = 64 + 40 * batch.records.len() + usize::try_from(payloads).expect("in a batch");
-    assert!(length as u64 <= batch.bytes, "{batch:?}");
+    assert!(length as u64 <= batch.disk_bytes, "{batch:?}");
     length
 }

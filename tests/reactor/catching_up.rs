@@ -24,10 +24,10 @@ fn a_restarted_replica_is_behind_until_it_has_its_log_and_what_it_missed() {
     let goal = replica(&cluster, leader).commit_index;
     cluster.start(node);
     let replay = cluster.reactor(node).replay_progress();
-    assert!(replay.rest >= 8 && replay.rest == replay.entries && !replay.blocks_commands);
+    assert!(replay.unapplied >= 8 && replay.unapplied == replay.entries && !replay.blocks_commands);
     cluster.run_until(4_000, |cluster| replica(cluster, node).catching_up == 0);
     assert!(replica(&cluster, node).applied_index >= goal);
-    assert_eq!(cluster.reactor(node).replay_progress().rest, 0);
+    assert_eq!(cluster.reactor(node).replay_progress().unapplied, 0);
 }
 
 #[test]
@@ -48,5 +48,7 @@ fn a_replica_that_applies_its_log_is_given_neither_the_leadership_nor_reads() {
     assert_eq!(Client::reader(9, group).read(cluster, node, &key).outcome, Outcome::NotLeader);
     let (began, steady) = (cluster.now, Micros::from_secs(1));
     cluster.run_until(8_000, |cluster| cluster.leader(group) == Some(node));
-    assert!(cluster.reactor(node).replay_progress().rest == 0 && cluster.now.since(began) > steady);
+    assert!(
+        cluster.reactor(node).replay_progress().unapplied == 0 && cluster.now.since(began) > steady
+    );
 }

@@ -92,7 +92,7 @@ fn a_start_waits_for_a_wall_clock_that_is_a_little_behind_the_log() {
         let node = cluster.crash_leader(G1);
         cluster.wall_ahead.insert(node, ahead);
         cluster.start(node);
-        let lag = cluster.reactor(node).wall_clock_lag(cluster.now);
+        let lag = cluster.reactor(node).wall_clock_catch_up_delay(cluster.now);
         assert!(wait_ms.contains(&(lag.0 / 1_000)), "{ahead}: {lag:?}");
     }
 }

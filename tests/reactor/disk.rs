@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sunstar::base::{GroupId, Index, UserTable};
 use sunstar::reactor::{
-    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, payload_budget,
+    Input, LoadedSnapshot, LogRead, LogWrite, RecoverError, Recovered, payload_memory_budget,
 };
 use sunstar::wal::{
     LogConfig, LogError, LogView, Recovery, SegmentId, SegmentView, SegmentWrite, testing,
@@ -80,11 +80,11 @@ impl Completion {
             Self::Log(write) => Input::LogWritten { write_id: write.write_id },
             Self::Read(read) => Input::LogReadDone { id: read.read_id, bytes },
             Self::Segment(segment) => Input::SegmentReady { segment },
-            Self::NoSegment(segment) => Input::SegmentFailed { segment },
+            Self::NoSegment(segment) => Input::SegmentCreationFailed { segment },
             Self::Snapshot(snapshot) => Input::SnapshotWritten { snapshot },
             Self::NoSnapshot(snapshot) => Input::SnapshotFailed { snapshot },
             Self::Removal(group) => Input::SnapshotsRemoved { group },
-            Self::Map(epoch) => Input::MapWritten { epoch },
+            Self::Map(epoch) => Input::ShardMapWritten { epoch },
             Self::Users(version) => Input::UsersWritten { version },
         }
     }
@@ -92,7 +92,7 @@ impl Completion {
 
 /// Recovers the log and the snapshots from a disk, as a starting node does.
 pub(super) fn recover(config: LogConfig, disk: &Disk) -> Result<Recovered, LogError> {
-    let recovery = Recovery::new(config).with_payload_budget(payload_budget(64 << 10));
+    let recovery = Recovery::new(config).with_payload_budget(payload_memory_budget(64 << 10));
     let mut recovered = Recovered { log: disk.log.recover_with(recovery)?, ..Recovered::default() };
     for (&group, (index, file)) in &disk.snapshots {
         match LoadedSnapshot::load(file) {

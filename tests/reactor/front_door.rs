@@ -103,17 +103,21 @@ impl Door {
     }
 
     /// A new gateway for a cluster that is running.
-    pub(crate) fn before(mut cluster: Cluster, proxies: bool, newest: ClusterVersion) -> Self {
+    pub(crate) fn before(
+        mut cluster: Cluster,
+        proxies_commands: bool,
+        newest: ClusterVersion,
+    ) -> Self {
         let settings = Settings {
             core: 0,
-            smp: 1,
+            core_count: 1,
             client_address: cluster.map().nodes[0].client_address.clone(),
             listeners: Vec::new(),
-            proxies,
+            proxies_commands,
             command_timeout: Micros::from_secs(5),
             seed: 1,
             started_at: Time(0),
-            wall_offset: 1_000_000,
+            wall_clock_offset_us: 1_000_000,
             memory_max: 1 << 30,
             process_id: 42,
             run_id: "0".repeat(40),
@@ -123,7 +127,7 @@ impl Door {
         };
         let mut gateway = Gateway::new(settings.clone(), view(&cluster));
         gateway.set_cluster_version(newest);
-        gateway.enable_tracking_barriers();
+        gateway.enable_invalidation_barriers();
         cluster.gateways = [(FIRST, Vec::new())].into();
         Self {
             cluster,
@@ -171,7 +175,7 @@ impl Door {
         view.nodes.iter_mut().for_each(|(&id, node)| node.is_up = self.cluster.is_up(id));
         for node in self.gateways() {
             let map = self.cluster.map_of(node).into();
-            self.at(node).update_view(TopologyView { node, map, ..view.clone() });
+            self.at(node).update_topology(TopologyView { node, map, ..view.clone() });
         }
     }
 
@@ -297,7 +301,7 @@ impl Door {
         self.settings.started_at = self.cluster.now;
         self.gateway = Gateway::new(self.settings.clone(), view(&self.cluster));
         self.gateway.set_cluster_version(self.cluster.reactor(NodeId(1)).cluster_version());
-        self.gateway.enable_tracking_barriers();
+        self.gateway.enable_invalidation_barriers();
         if self.is_atomic {
             self.gateway.enable_cross_group_txns();
         }
@@ -328,7 +332,7 @@ impl Door {
         let gateway = self.others.get_mut(&at).unwrap_or(&mut self.gateway);
         gateway.tick(now);
         if self.resolves {
-            gateway.resolve_abandoned(&self.cluster.reactor(at).open_txns(), now);
+            gateway.resolve_abandoned_txns(&self.cluster.reactor(at).open_txns(), now);
         }
         for (&(_, connection), link) in self.links.iter_mut().filter(|((own, _), _)| *own == at) {
             if now < link.stalled_until || self.stalled.contains(&(at, link.node)) {
@@ -347,7 +351,7 @@ impl Door {
         }
         if let Some(bytes) = self.cluster.replies.remove(&ConnectionId(BARRIERS + at.0)) {
             for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
-                gateway.on_tracking_read_reply(&parse_reply(&frame).expect("a reply").head);
+                gateway.on_catch_up_read_reply(&parse_reply(&frame).expect("a reply").head);
             }
         }
         gateway.on_keys_changed(self.cluster.changes.remove(&at).unwrap_or_default());
@@ -367,12 +371,16 @@ impl Door {
         let now = self.cluster.now;
         while let Some(output) = self.at(at).poll() {
             match output {
-                Output::EditUsers { ticket, request } => {
+                Output::EditUsers { request_id, request } => {
                     let (author, edit) = *request;
-                    self.keepers.entry(at).or_default().editor.enqueue(ticket, author, edit, now);
+                    self.keepers
+                        .entry(at)
+                        .or_default()
+                        .editor
+                        .enqueue(request_id, author, edit, now);
                 }
                 Output::ExportRdb { .. } => unreachable!("no client sends SYNC"),
-                Output::ClientIo(Action::Connect { connection, address }) => {
+                Output::EmbeddedClientIo(Action::Connect { connection, address }) => {
                     let mut nodes = self.cluster.map().nodes.iter();
                     let node = nodes.find(|node| node.client_address == address);
                     let node = node.expect("a node of the cluster").id;
@@ -386,15 +394,16 @@ impl Door {
                         self.at(at).on_native_close(connection, now);
                     }
                 }
-                Output::ClientIo(Action::Send { connection }) => self.send(at, connection),
-                Output::ClientIo(Action::Close { connection }) => {
+                Output::EmbeddedClientIo(Action::Send { connection }) => self.send(at, connection),
+                Output::EmbeddedClientIo(Action::Close { connection }) => {
                     self.links.remove(&(at, connection));
                 }
                 Output::Send { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
                 }
-                Output::SendAndConfirm { connection, .. } if self.stuck.contains(&connection) => {}
-                Output::SendAndConfirm { connection, bytes } => {
+                Output::SendAndReportWritten { connection, .. }
+                    if self.stuck.contains(&connection) => {}
+                Output::SendAndReportWritten { connection, bytes } => {
                     self.sent.entry(connection).or_default().extend(bytes);
                     self.at(at).on_reply_written(connection);
                 }
@@ -404,20 +413,20 @@ impl Door {
                 }
                 Output::PauseReading { .. }
                 | Output::ResumeReading { .. }
-                | Output::ClientMemory { .. }
+                | Output::ReportClientMemory { .. }
                 | Output::PurgeMemory => {}
                 Output::PauseKeyRemoval { until } => {
                     self.cluster.step(at, Input::ClientsPaused { until });
                 }
                 Output::ReportKeyChanges { enabled } => {
-                    self.cluster.step(at, Input::TrackChanges { enabled });
+                    self.cluster.step(at, Input::TrackKeyChanges { enabled });
                 }
                 Output::PubSub(message) => self.cluster.step(at, Input::PubSub(message)),
                 Output::ToCore { core, .. } => panic!("there is no core {core}"),
             }
         }
         self.at(at).check_invariants();
-        while let Some(frame) = self.at(at).take_tracking_read() {
+        while let Some(frame) = self.at(at).take_catch_up_read() {
             if !contains(&frame, self.lost) {
                 self.cluster.send(at, ConnectionId(BARRIERS + at.0), frame.to_vec());
             }
@@ -430,7 +439,7 @@ impl Door {
         let (now, lost) = (self.cluster.now, self.lost);
         let is_stalled = now < stalled_until || self.stalled.contains(&(at, node));
         let frames = AlignedBuf::copy_of(self.at(at).native_unsent_bytes(connection));
-        self.at(at).on_native_sent(connection, frames.len());
+        self.at(at).on_native_bytes_sent(connection, frames.len());
         self.frames.extend_from_slice(&frames);
         self.is_deaf |= contains(&frames, self.deaf_after);
         for frame in trusted_frames(&frames).filter(|frame| !contains(frame.bytes, lost)) {
@@ -443,7 +452,7 @@ impl Door {
                 continue;
             }
             let mut reply = Vec::new();
-            let (cluster, protocol) = (self.at(at).view().cluster, PROTOCOL_VERSION);
+            let (cluster, protocol) = (self.at(at).topology().cluster, PROTOCOL_VERSION);
             ClientHelloReply { protocol, cluster, node, core: CoreId(0), smp: 1, refusal: None }
                 .encode(&mut reply);
             self.at(at).on_native_input(connection, &reply, now);

@@ -99,7 +99,7 @@ fn an_answer_to_an_earlier_life_is_not_taken_for_another() {
     cluster.held.clear();
     cluster.run_rounds(100);
     let answer = cluster.admin_answers.pop().expect("answered").answer;
-    let AdminOutcome::Placement(answer) = answer else { panic!("{answer:?}") };
+    let AdminOutcome::ShardMaster(answer) = answer else { panic!("{answer:?}") };
     assert!(answer.is_ok(), "{answer:?}");
 }
 
@@ -121,7 +121,7 @@ fn reads_that_a_lost_leader_was_to_answer_are_refused_at_once_and_changes_are_no
     cluster.crash(leader);
     cluster.round();
     let refused = cluster.admin_answers.iter().map(|it| match &it.answer {
-        AdminOutcome::Group(Err(refusal)) | AdminOutcome::Placement(Err(refusal)) => {
+        AdminOutcome::Group(Err(refusal)) | AdminOutcome::ShardMaster(Err(refusal)) => {
             (it.ticket, refusal.reason)
         }
         answer => panic!("{answer:?}"),

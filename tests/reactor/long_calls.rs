@@ -97,7 +97,7 @@ fn a_leader_that_dies_in_a_call_leaves_it_to_the_others() {
     door.ask_and_pass(client, &with_keys(&door, script), 20);
     let group = door.cluster.group_of(&with_keys(&door, "$z"));
     let leader = door.cluster.leader(group).expect("it has one");
-    assert_ne!(leader, door.gateway.view().node);
+    assert_ne!(leader, door.gateway.topology().node);
     door.crash(leader);
     assert_eq!(door.hear_all(client), ":2");
     play(&mut door, "1 GET $z => $1 2");

@@ -49,11 +49,11 @@ fn a_restart_holds_little_of_its_log_and_reads_it_once_for_all_groups() {
         let (mut cluster, id) = (cluster(1, groups), NodeId(1));
         let keys = fill(&mut cluster, groups);
         cluster.restart_with_entry_cache(2 * IN_MEMORY);
-        let mut left = vec![cluster.reactor(id).replay_progress().rest];
+        let mut left = vec![cluster.reactor(id).replay_progress().unapplied];
         cluster.run_until(5_000, |cluster| {
             let held = cluster.brief_status(id).entries_in_memory_bytes;
             assert!(held < 3 * IN_MEMORY, "{held} bytes of {groups} groups");
-            left.push(cluster.reactor(id).replay_progress().rest);
+            left.push(cluster.reactor(id).replay_progress().unapplied);
             left.last() == Some(&0)
         });
         left.dedup();

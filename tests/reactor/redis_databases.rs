@@ -6,7 +6,7 @@ use super::front_door::Door;
 
 /// Replaces `$a` and `$b` by keys of two slots of group 1, and `$z` by a key of group 2.
 pub(crate) fn with_keys(door: &Door, text: &str) -> String {
-    let map = &door.gateway.view().map;
+    let map = &door.gateway.topology().map;
     let keys = |group| {
         let all = ('a'..='z').map(String::from);
         all.filter(move |key| map.group_of(Slot::of_key(key.as_bytes())) == GroupId(group))

@@ -262,7 +262,7 @@ fn a_lost_restart_of_a_group_is_repaired() {
     // The damage hits the header, so the batch's contents are unknown.
     cluster.disk_mut(node).segment_mut(segment)[at + 20] ^= 0x10;
     let found = cluster.found(node).expect("a batch among others");
-    assert!(found.log.has_unknown_loss && found.log.groups[&group].entries.is_empty());
+    assert!(found.log.has_lost_unknown_batches && found.log.groups[&group].entries.is_empty());
     heals(&mut cluster, node, "a restart");
     cluster.start(node);
     write(&mut cluster, 3);
@@ -331,7 +331,7 @@ fn a_node_whose_log_was_once_damaged_takes_the_place_of_a_dead_one() {
     cluster.crash(successor);
     cluster.disk_mut(successor).log.files.values_mut().next().unwrap()[10 * BLOCK..][..BLOCK]
         .fill(7);
-    assert!(cluster.found(successor).unwrap().log.has_unknown_loss);
+    assert!(cluster.found(successor).unwrap().log.has_lost_unknown_batches);
     heals(&mut cluster, successor, "a lost batch");
     cluster.start(successor);
 

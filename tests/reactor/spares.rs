@@ -76,8 +76,9 @@ fn lost_spares_hold_up_nothing_and_delete_their_replicas_if_they_return() {
     assert_eq!(cluster.users[&SPARES[0]].1, Freshness::Unconfirmed, "they have missed a change");
     cluster.crash_each(SPARES);
     cluster.start_each(HOLDERS);
-    cluster
-        .run_until(LONG, |it| unready(it).is_empty() && it.reactor(N1).replay_progress().rest == 0);
+    cluster.run_until(LONG, |it| {
+        unready(it).is_empty() && it.reactor(N1).replay_progress().unapplied == 0
+    });
 
     drain_spares(&mut cluster);
     cluster.governed(N1, &PlacementOperation::RemoveNode { node: SPARES[1] });
@@ -107,7 +108,7 @@ fn a_change_just_after_a_restart_gives_a_stranded_group_no_slots() {
     cluster.crash_each(SPARES.into_iter().chain(HOLDERS));
     for node in HOLDERS {
         cluster.start(node);
-        cluster.step(node, Input::SuperviseAtFirstStart { auto_balance: false });
+        cluster.step(node, Input::SuperviseAtBootstrap { auto_balance: false });
     }
     cluster.run_until(LONG, |it| unready(it).is_empty());
     let operation = PlacementOperation::Move { slots: vec![(0, 0)], to: G2 };

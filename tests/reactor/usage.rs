@@ -15,7 +15,8 @@ fn a_group_that_runs_one_long_script_after_another_has_its_true_bytes() {
     assert_eq!(door.say(client, &with_keys(&door, "SETRANGE $a 9999 x")), ":10000");
     let leader = door.cluster.leader(G1).expect("it has answered");
     let bytes = |door: &mut Door| {
-        let CoreUsage { groups, largest_keys, .. } = door.cluster.reactor_mut(leader).take_usage();
+        let CoreUsage { groups, largest_keys, .. } =
+            door.cluster.reactor_mut(leader).take_keyspace_usage();
         assert!(!largest_keys.is_empty());
         let slots = groups.into_iter().filter(|it| it.0 == G1).flat_map(|it| it.1);
         slots.map(|it| it.bytes).sum::<u64>()
@@ -37,12 +38,12 @@ fn a_follower_counts_the_reads_that_it_serves_and_no_writes() {
     let (_, follower) = cluster.leader_and_follower(G1);
     client.append_times(&mut cluster, &key, 64, b"x");
     cluster.run_until(1_000, |cluster| cluster.is_settled());
-    let written = cluster.reactor_mut(follower).take_usage();
+    let written = cluster.reactor_mut(follower).take_keyspace_usage();
     assert!(written.follower_reads.is_empty() && written.hot_keys.is_empty(), "{written:?}");
     for _ in 0..160 {
         client.read(&mut cluster, follower, &key);
     }
-    let read = cluster.reactor_mut(follower).take_usage();
+    let read = cluster.reactor_mut(follower).take_keyspace_usage();
     assert_eq!(read.follower_reads, [(G1, Slot::of_key(key.as_bytes()), 160)]);
     assert_eq!(read.hot_keys[0].key, key.as_bytes());
 }

@@ -24,7 +24,7 @@ pub(super) fn change(cluster: &mut Cluster, node: NodeId, ticket: u8) {
 
 pub(super) fn answers(cluster: &mut Cluster) -> Vec<(u8, Result<(), GroupError>)> {
     let read = |AdminAnswer { ticket, answer }| match answer {
-        AdminOutcome::Placement(answer) => {
+        AdminOutcome::ShardMaster(answer) => {
             (ticket.try_into().expect("ours"), answer.map(drop).map_err(|it| it.reason))
         }
         AdminOutcome::Group(_) => unreachable!("no group is asked"),

@@ -292,7 +292,7 @@ fn what_cannot_be_repaired_is_replaced() {
 #[test]
 fn every_kind_of_fault_happens_by_itself() {
     for &fault in Fault::ALL {
-        if !fault.is_indirect() {
+        if !fault.is_never_randomly_scheduled() {
             // Where there are only as many nodes as replicas, none can be drained.
             let beside = [Fault::AddNode].into_iter().filter(|_| fault == Fault::Drain);
             let (faults, _) = storm(2, &beside.chain([fault]).collect::<Vec<_>>());

@@ -46,7 +46,9 @@ fn redis_clients_meet_all_that_is_checked() {
 
 #[test]
 fn service_goes_on_while_a_fault_lasts() {
-    use sunstar::sim::LastingFault::{Clocks, Disk, Laggard, Link, Loss, Memory, Quorum, Sessions};
+    use sunstar::sim::LastingFaultKind::{
+        Clocks, Disk, Laggard, Link, Loss, Memory, Quorum, Sessions,
+    };
     let kinds = [
         (Link, "bridge"),
         (Memory, "crash"),

@@ -57,7 +57,7 @@ impl Node {
     /// # Errors
     /// If the system refuses the ring, a socket or the log.
     pub(crate) fn run(&self) -> Result<(), BenchError> {
-        let RingCounters { turns, system_calls, writes_started, .. } =
+        let RingCounters { poll_count: turns, system_calls, writes_started, .. } =
             self.serve().map_err(BenchError::io("a node of the floor, which needs Linux 6.1"))?;
         let counters =
             Counters { turns, log_writes: writes_started as u64, system_calls: Some(system_calls) };

@@ -8,7 +8,9 @@ use sunstar::base::{
     NodeId, PeerCore, Slot, Time,
 };
 use sunstar::placement::{NodeInfo, ShardMap};
-use sunstar::reactor::{Effects, Input, LocalReplies, Reactor, ReactorConfig, Recovered, Reply};
+use sunstar::reactor::{
+    Effects, Input, Reactor, ReactorConfig, Recovered, RepliesForGateway, Reply,
+};
 use sunstar::wal::{SegmentId, WriteId};
 use sunstar::wire::frame::{Frame, FrameScan, scan_frame};
 
@@ -30,7 +32,7 @@ pub(super) struct Cluster {
     nodes: Vec<Node>,
     /// Answers to clients that these have not taken yet.
     replies: Vec<Reply>,
-    local_replies: Vec<LocalReplies>,
+    local_replies: Vec<RepliesForGateway>,
 }
 
 struct Node {
@@ -76,7 +78,12 @@ impl Cluster {
         for node in &mut cluster.nodes {
             for other in ids.clone().filter(|&other| other != node.id) {
                 let incarnation = Incarnation(other.0);
-                let up = Input::NodeUp { node: other, incarnation, is_first: true, smp: 1 };
+                let up = Input::NodeUp {
+                    node: other,
+                    incarnation,
+                    is_first_incarnation: true,
+                    core_count: 1,
+                };
                 node.reactor.step(now, up);
             }
         }
@@ -128,7 +135,7 @@ impl Cluster {
     /// Entries that leaders have applied, of all groups.
     pub(super) fn entries(&self) -> u64 {
         let replicas = self.nodes.iter().flat_map(|node| node.reactor.replicas());
-        replicas.filter(|replica| replica.leads).map(|replica| replica.applied_index.0).sum()
+        replicas.filter(|replica| replica.is_leader).map(|replica| replica.applied_index.0).sum()
     }
 
     /// The groups that serve slots, each with its leader.
@@ -153,7 +160,7 @@ impl Cluster {
     }
 
     /// What that gateway was answered.
-    pub(super) fn take_local_replies(&mut self) -> Vec<LocalReplies> {
+    pub(super) fn take_local_replies(&mut self) -> Vec<RepliesForGateway> {
         std::mem::take(&mut self.local_replies)
     }
 
@@ -166,7 +173,7 @@ impl Cluster {
         let leads = |(group, leader)| {
             let node = self.nodes.iter().find(|node| node.id == leader);
             let mut replicas = node.expect("one of the map's").reactor.replicas();
-            replicas.any(|replica| replica.group == group && replica.leads)
+            replicas.any(|replica| replica.group == group && replica.is_leader)
         };
         self.groups().into_iter().all(leads)
     }
@@ -182,42 +189,42 @@ impl Cluster {
         let inbox = &mut self.nodes[at].inbox;
         let written = effects.log_writes.drain(..).map(|write| Arrival::Written(write.write_id));
         inbox.extend(written);
-        let segments = effects.prepare_segments.drain(..);
+        let segments = effects.segments_to_create.drain(..);
         inbox.extend(segments.map(|prepare| Arrival::Segment(prepare.segment)));
         let snapshots = effects.snapshot_writes.drain(..);
         inbox.extend(snapshots.map(|write| Arrival::Snapshot(write.snapshot)));
-        inbox.extend(effects.map_write.take().map(|write| Arrival::Map(write.epoch)));
-        effects.urgent_segment = None;
+        inbox.extend(effects.shard_map_write.take().map(|write| Arrival::Map(write.epoch)));
+        effects.segment_awaited_by_log = None;
         effects.segment_removals.clear();
         effects.map_adopted = None;
         effects.user_table = None;
         self.replies.append(&mut effects.replies);
-        self.local_replies.append(&mut effects.local_replies);
+        self.local_replies.append(&mut effects.gateway_replies);
         assert!(effects.is_empty(), "nothing else is asked for here: {effects:?}");
         self.nodes[at].effects = effects;
     }
 }
 
 impl Node {
-    fn new(now: Time, id: NodeId, map: &ShardMap, entries_memory_max: u64) -> Self {
+    fn new(now: Time, id: NodeId, map: &ShardMap, entry_cache_bytes_max: u64) -> Self {
         let config = ReactorConfig {
             cluster: ClusterId(7),
             node: id,
             incarnation: Incarnation(id.0),
             core: CoreId(0),
-            smp: 1,
+            core_count: 1,
             shard_map: map.clone(),
             seed: id.0,
-            wall_offset: 1_700_000_000_000_000,
+            wall_clock_offset_us: 1_700_000_000_000_000,
             election_timeout: Micros::from_millis(1_000),
             heartbeat_interval: Micros::from_millis(100),
             lease: None,
             segment_bytes: 64 << 20,
-            log_salt_seed: id.0,
+            segment_salt_seed: id.0,
             log_writes_in_flight_max: 4,
             // Disks keep nothing here: nothing is to be read back to free them.
             live_segments_max: usize::MAX,
-            entries_memory_max,
+            entry_cache_bytes_max,
             memory_max: 1 << 30,
             slot_chunk_bytes: 256 << 10,
         };
@@ -241,7 +248,7 @@ impl Node {
                 Arrival::Snapshot(snapshot) => {
                     reactor.step(now, Input::SnapshotWritten { snapshot });
                 }
-                Arrival::Map(epoch) => reactor.step(now, Input::MapWritten { epoch }),
+                Arrival::Map(epoch) => reactor.step(now, Input::ShardMapWritten { epoch }),
             }
         }
         reactor.finish_turn(now, &mut self.effects);

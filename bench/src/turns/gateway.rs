@@ -76,14 +76,14 @@ impl Clients {
         let map = cluster.map().clone();
         let settings = Settings {
             core: 0,
-            smp: 1,
+            core_count: 1,
             client_address: map.nodes[0].client_address.clone(),
             listeners: Vec::new(),
-            proxies: true,
+            proxies_commands: true,
             command_timeout: Micros::from_secs(4),
             seed: 1,
             started_at: Time(0),
-            wall_offset: 0,
+            wall_clock_offset_us: 0,
             memory_max: 1 << 30,
             process_id: 1,
             run_id: "0".repeat(40),
@@ -158,7 +158,7 @@ impl Clients {
             transport.on_remote_bytes(reply.connection, &reply.bytes, now);
         }
         for local in cluster.take_local_replies() {
-            transport.local_replies(local.connection, local.replies, now);
+            transport.on_local_replies(local.connection, local.replies, now);
         }
         for (connection, bytes) in self.unsent.drain(..) {
             transport.gateway.on_input(connection, &bytes, now);
@@ -178,7 +178,7 @@ impl Clients {
                     let socket = (connection, node.expect("one of the map's").id);
                     transport.finish_dial(connection, Some(socket), now);
                 }
-                TransportOutput::Forward((connection, node), bytes) => {
+                TransportOutput::SendToRemote((connection, node), bytes) => {
                     if scan_trusted(&bytes).is_some_and(|it| it.kind == FrameKind::ClientHello) {
                         transport.on_remote_bytes(connection, &welcome(node), now);
                     } else {

@@ -16,20 +16,22 @@ fn rejection_reason(refused: Result<Incarnation, GroupRefusal>) -> GroupError {
 #[test]
 fn sole_rejected_incarnation_is_chosen_and_several_need_a_name() {
     let third = Incarnation(0xC);
-    assert_eq!(choose(&identity(OLD_DISK, 0, &[NEW]), None), Ok(NEW));
-    let ambiguous = choose(&identity(OLD_DISK, 0, &[NEW, third]), None);
+    assert_eq!(choose_incarnation(&identity(OLD_DISK, 0, &[NEW]), None), Ok(NEW));
+    let ambiguous = choose_incarnation(&identity(OLD_DISK, 0, &[NEW, third]), None);
     assert_eq!(rejection_reason(ambiguous), GroupError::Invalid);
-    assert_eq!(choose(&identity(OLD_DISK, 0, &[NEW, third]), Some(third)), Ok(third));
-    let unknown = choose(&identity(OLD_DISK, 0, &[NEW]), Some(third));
+    assert_eq!(choose_incarnation(&identity(OLD_DISK, 0, &[NEW, third]), Some(third)), Ok(third));
+    let unknown = choose_incarnation(&identity(OLD_DISK, 0, &[NEW]), Some(third));
     assert_eq!(rejection_reason(unknown), GroupError::Invalid);
-    assert_eq!(rejection_reason(choose(&identity(OLD_DISK, 0, &[]), None)), GroupError::NoChange);
-    assert_eq!(choose(&identity(NEW, 1, &[]), None), Ok(NEW), "an interrupted one goes on");
-    assert_eq!(choose(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));
-    assert_eq!(choose(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
+    let unchanged = choose_incarnation(&identity(OLD_DISK, 0, &[]), None);
+    assert_eq!(rejection_reason(unchanged), GroupError::NoChange);
+    let resumed = choose_incarnation(&identity(NEW, 1, &[]), None);
+    assert_eq!(resumed, Ok(NEW), "an interrupted one goes on");
+    assert_eq!(choose_incarnation(&identity(NEW, 1, &[]), Some(NEW)), Ok(NEW));
+    assert_eq!(choose_incarnation(&identity(NEW, 1, &[third]), None), Ok(third), "lost once more");
     let alive = MemberIdentity { up: true, ..identity(OLD_DISK, 0, &[NEW]) };
-    assert_eq!(rejection_reason(choose(&alive, None)), GroupError::NodeUp);
+    assert_eq!(rejection_reason(choose_incarnation(&alive, None)), GroupError::NodeUp);
     let back = MemberIdentity { refused: Vec::new(), ..alive };
-    assert_eq!(choose(&back, None), Ok(OLD_DISK), "groups may have put it out");
+    assert_eq!(choose_incarnation(&back, None), Ok(OLD_DISK), "groups may have put it out");
 }
 
 #[test]
@@ -72,7 +74,8 @@ fn old_incarnation_is_out_only_once_its_removal_is_committed() {
 
 #[test]
 fn replacement_is_not_done_while_the_accepted_node_is_down() {
-    let group = GroupReplacement { group: GroupId(1), step: ReplacementStep::Done, trouble: None };
+    let group =
+        GroupReplacementProgress { group: GroupId(1), step: ReplacementStep::Done, trouble: None };
     let groups = vec![group];
     let done = Replacement { node: N2, incarnation: NEW, accepted: true, up: true, groups };
     assert!(done.is_done());

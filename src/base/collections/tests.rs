@@ -55,7 +55,7 @@ fn a_vec_set_behaves_like_a_btree_set() {
 }
 
 #[test]
-fn a_cold_sort_is_a_stable_sort() {
+fn cold_sort_gives_the_same_order_as_the_standard_stable_sort() {
     let mut random = Rng::with_seed(1);
     for count in 0..200 {
         let mut items: Vec<_> = (0..count).map(|_| (random.u8(..10), random.u8(..))).collect();

@@ -78,7 +78,8 @@ impl<'a> Converter<'a> {
                     self.convert_values(2 * count, depth + 1)?;
                 }
                 Token::Pairs(count) => {
-                    self.begin_replacement(start).array(if is_resp2 { 2 * count } else { count });
+                    let length = if is_resp2 { 2 * count } else { count };
+                    self.begin_replacement(start).array(length);
                     (0..count).try_for_each(|_| self.convert_pair(is_resp2, depth + 1))?;
                 }
                 Token::Verbatim(_) | Token::Push(_) => return Err(ReadError::Malformed(start)),
@@ -99,7 +100,7 @@ impl<'a> Converter<'a> {
         self.convert_values(2, depth)
     }
 
-    /// Copies the reply up to `start`, skips the bytes read since, and returns the writer for their converted form.
+    /// Prepares to replace the bytes read since `start`: copies the earlier ones unchanged, and returns the writer.
     #[inline]
     fn begin_replacement(&mut self, start: usize) -> &mut Writer<'a> {
         if self.consumed_bytes < start {

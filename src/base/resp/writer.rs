@@ -188,7 +188,7 @@ impl<'a> Writer<'a> {
         self.out.extend_from_slice(b"*-1\r\n");
     }
 
-    /// Writes the header of `pairs` two-element arrays, which RESP2 flattens. Only for the internal reply format.
+    /// Starts an array of `pairs` pairs, which RESP2 clients get as one flat array. Only for internally stored replies.
     #[inline]
     pub fn stored_pairs(&mut self, pairs: usize) {
         self.out.push(b'*');

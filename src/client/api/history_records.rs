@@ -44,14 +44,14 @@ impl Completion<'_> {
         let Evidence { session, sequence, place, atomic } = self.evidence;
         let outcome = match failure_reason(&self.outcome) {
             Some(reason) if atomic => history::Outcome::Rejected { reason },
-            _ => history_outcome(&self.outcome, place, begun.operation.is_read()),
+            _ => to_history_outcome(&self.outcome, place, begun.operation.is_read()),
         };
         begun.ended(session, sequence, completed, outcome)
     }
 }
 
-/// Returns why a command failed, if it did. In an atomic batch, a failure reveals nothing about the key's stored value,
-/// because it depends on earlier commands that were rolled back.
+/// Returns why a command failed, if it did. A failed comparison in an atomic batch says nothing about the stored value:
+/// it may have seen an earlier write of the same batch, which was then rolled back.
 fn failure_reason(outcome: &Outcome<'_>) -> Option<String> {
     match outcome {
         Outcome::Applied(Applied { effect: Effect::CompareFailed, .. }) => {
@@ -62,9 +62,9 @@ fn failure_reason(outcome: &Outcome<'_>) -> Option<String> {
     }
 }
 
-/// Converts an outcome for a history. A failure caused by the key's value counts as an answer, because it has a log
-/// position and reveals something about the key.
-fn history_outcome(outcome: &Outcome<'_>, place: Place, is_read: bool) -> history::Outcome {
+/// Converts a command's outcome for the linearizability checker. A failure caused by the key's value is recorded as
+/// executed, because it has a log position and tells the checker something about that value.
+fn to_history_outcome(outcome: &Outcome<'_>, place: Place, is_read: bool) -> history::Outcome {
     let answer = |status, number, value| {
         let place =
             history::Place { group: place.group, index: place.index, position: place.position };

@@ -64,7 +64,7 @@ impl<'a> Multi<'a> {
         self.and(Command::Delete { key })
     }
 
-    /// Sets a value if the key holds `expected` (`None`: is absent), and otherwise fails the batch.
+    /// Adds a write that requires the key to hold `expected` (`None`: to be absent). A mismatch fails the batch.
     #[must_use]
     pub fn compare_and_set(
         self,
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use crate::{Doubt, Place};
 
-    fn answer_with_effect(effect: Effect) -> Answer {
+    fn empty_answer(effect: Effect) -> Answer {
         Answer { effect, number: 0, value: Vec::new(), place: Place::default() }
     }
 
@@ -127,10 +127,10 @@ mod tests {
         let aborted = || Err(ClientError::Rejected(Rejection::Aborted));
         let overflow = || Err(ClientError::Rejected(Rejection::Overflow));
         let unknown = || Err(ClientError::Unknown(Doubt::TimedOut));
-        let done = vec![answer_with_effect(Effect::Done), answer_with_effect(Effect::NotFound)];
+        let done = vec![empty_answer(Effect::Done), empty_answer(Effect::NotFound)];
         let outcomes = done.iter().cloned().map(Ok).collect();
         assert_eq!(MultiAnswer::of(outcomes), Ok(MultiAnswer::Done(done)));
-        let failed = vec![aborted(), Ok(answer_with_effect(Effect::CompareFailed)), aborted()];
+        let failed = vec![aborted(), Ok(empty_answer(Effect::CompareFailed)), aborted()];
         assert_eq!(MultiAnswer::of(failed), Ok(MultiAnswer::CompareFailed(1)));
         let failed = vec![aborted(), overflow(), aborted()];
         assert_eq!(MultiAnswer::of(failed), Err(ClientError::Rejected(Rejection::Overflow)));

@@ -41,8 +41,8 @@ pub struct Applied<'a> {
 }
 
 impl Applied<'_> {
-    /// The `number` of a blocking command that was served after waiting. The group keeps the reply until the client
-    /// releases it with the internal `BLOCK CANCEL` call, or for a minute.
+    /// The value of `number` which means that a blocking command was served after waiting. The group keeps the reply
+    /// for a minute, or until the client releases it with the internal `BLOCK CANCEL` call.
     pub const SERVED: i64 = -1;
 }
 
@@ -92,7 +92,7 @@ pub enum Rejection {
         "no connection to the group's nodes in time: are the addresses right, is a majority up?"
     )]
     Unreachable,
-    /// The group had no leader in time.
+    /// The key's Raft group did not get a leader before the command timed out.
     #[error("the group had no leader in time: is a majority of its nodes up?")]
     NoLeader,
     /// The key's slot was migrating, or locked by a transaction, until the deadline.
@@ -133,7 +133,7 @@ pub enum Rejection {
     /// Another command in the same atomic batch failed.
     #[error("another command of its atomic batch failed")]
     Aborted,
-    /// The server has no such command for the type of the key's value, or is older than the client.
+    /// The command does not apply to the key's type, or the server is too old to know the command.
     #[error("the key holds another type of value, or the server does not know this command")]
     UnknownCommand,
     /// The server rejected the frame: the user lacks a permission, or client and server differ in version.

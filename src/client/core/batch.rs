@@ -4,7 +4,7 @@ use std::fmt;
 
 use sunstar_base::{ConnectionId, Sequence, SessionId, Time};
 use sunstar_wire::client::{
-    FLAG_MAY_OVERTAKE, FLAG_ORDERED, Operation, Request, RequestBuilder, SealedRequest,
+    FLAG_MAY_PASS_LOCK_WAITERS, FLAG_ORDERED, Operation, Request, RequestBuilder, SealedRequest,
     parse_request,
 };
 use sunstar_wire::frame::scan_trusted;
@@ -31,7 +31,7 @@ pub(super) struct StagedBatch {
 }
 
 impl StagedBatch {
-    pub(super) fn is_full_for(&self, size: usize, options: &Options) -> bool {
+    pub(super) fn lacks_space_for(&self, size: usize, options: &Options) -> bool {
         self.atomic
             || !self.callers.is_empty()
                 && (self.callers.len() >= options.frame_commands_max
@@ -42,14 +42,14 @@ impl StagedBatch {
         if self.callers.is_empty() {
             self.first_sequence = sequence;
         }
-        let is_new_stream =
-            self.callers.last().is_some_and(|last| last.order_stream != caller.order_stream);
+        let previous_id = self.callers.last().map(|last| last.order_stream);
+        let is_new_stream = previous_id.is_some_and(|id| id != caller.order_stream);
         self.callers.push(caller);
         let WireFields { kind, flags, key, value, expected, .. } = *fields;
-        let flags = flags | if is_new_stream { FLAG_MAY_OVERTAKE } else { 0 };
+        let flags = flags | if is_new_stream { FLAG_MAY_PASS_LOCK_WAITERS } else { 0 };
         let operation = Operation { sequence, kind, flags, key, value, expected };
-        self.builder
-            .push_with_value_tail(&operation, fields.tail_length(), |out| fields.write_tail(out));
+        let write_suffix = |out: &mut Vec<u8>| fields.write_tail(out);
+        self.builder.push_with_value_tail(&operation, fields.tail_length(), write_suffix);
     }
 
     pub(super) fn clear(&mut self) {
@@ -83,14 +83,14 @@ pub(super) struct Batch {
     /// Whether the reply to an earlier attempt was lost. If so, the frame may have executed, and a rejected retry must
     /// not be reported as `Rejected`.
     pub(super) may_have_executed: bool,
-    /// Whether unsent writes must wait for this frame. If one of the frame's commands is rerouted, those writes are too.
+    /// Whether unsent writes must wait for this frame, and be rerouted as well if any command in it is rerouted.
     pub(super) blocks_staged_writes: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchState {
     /// The frame is waiting to be sent or resent.
-    Waiting,
+    WaitingToSend,
     Sent {
         connection: ConnectionId,
         sent_at: Time,
@@ -102,7 +102,7 @@ impl Batch {
         matches!(self.state, BatchState::Sent { connection, .. } if connection == link)
     }
 
-    /// Returns the session and sequence number of each command, in order, without a log position.
+    /// Returns each command's session and sequence number, in order. The log position in each result is left unset.
     pub(super) fn command_identities(&self) -> impl Iterator<Item = Evidence> + use<> {
         let Self { session_sequence, atomic, .. } = *self;
         (0..).map(move |offset| {
@@ -115,7 +115,7 @@ impl Batch {
 
     /// Marks the frame for resending after its reply was lost. The frame may have executed.
     pub(super) fn mark_reply_lost(&mut self) {
-        self.state = BatchState::Waiting;
+        self.state = BatchState::WaitingToSend;
         self.may_have_executed = !is_planted(PlantedBug::DoubtForgotten);
     }
 }
@@ -136,8 +136,8 @@ pub(super) fn decode_commands(
         };
     let fields = operations.map(|operation| {
         let Operation { kind, flags, key, value, expected, .. } = operation;
-        let flags = flags & !(FLAG_ORDERED | FLAG_MAY_OVERTAKE);
-        WireFields { kind, flags, key, value, suffix: None, expected, is_read }
+        let flags = flags & !(FLAG_ORDERED | FLAG_MAY_PASS_LOCK_WAITERS);
+        WireFields { kind, flags, key, value, tail: None, expected, is_read }
     });
     if atomic {
         unrouted.push(UnroutedCommand::new(&fields.collect::<Vec<_>>(), callers[0]));

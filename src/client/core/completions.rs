@@ -13,7 +13,7 @@ pub(super) const FIRST_INTERNAL_TICKET: u64 = 0xa5c3_9e00_0000_0000;
 
 pub(super) const IGNORED_TICKET: u64 = FIRST_INTERNAL_TICKET;
 
-/// Returns whether `ticket` belongs to a chunked transfer or to a lock queue entry.
+/// Returns whether the client made this request on its own, to transfer a chunk or to queue for a lock.
 #[inline]
 pub(super) const fn is_internal_ticket(ticket: u64) -> bool {
     ticket >> 40 == FIRST_INTERNAL_TICKET >> 40
@@ -31,36 +31,43 @@ pub(super) struct InternalOutcome {
     pub(super) command: Option<UnroutedCommand>,
 }
 
+impl InternalOutcome {
+    pub(super) const fn new(ticket: u64, outcome: Outcome<'static>, evidence: Evidence) -> Self {
+        let value = Vec::new();
+        Self { ticket, outcome, evidence, value, command: None }
+    }
+}
+
 /// A queued completion whose value is a range of a separate buffer.
 #[derive(Debug)]
 struct QueuedCompletion {
     ticket: u64,
-    /// The outcome, with an empty `Applied::value`; `range` locates the bytes.
+    /// The outcome, with an empty `Applied::value`; `value_byte_range` locates the bytes.
     outcome: Outcome<'static>,
     evidence: Evidence,
-    range: Range<usize>,
+    value_byte_range: Range<usize>,
     /// Whether this completion's value is in the next queued reply buffer, not in the previous completion's buffer.
-    starts_buffer: bool,
+    starts_value_buffer: bool,
     /// Whether the value was fetched in chunks and has its buffer to itself.
-    chunked: bool,
+    is_chunked: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Completions {
     queue: VecDeque<QueuedCompletion>,
-    /// The buffers that hold the queued replies, one for each completion with `starts_buffer` set.
+    /// The buffers that hold the queued replies, one for each completion with `starts_value_buffer` set.
     buffers: VecDeque<Vec<u8>>,
     /// The reply buffer that holds the values of the most recently taken completions.
     current_buffer: Vec<u8>,
-    /// Whether the newest completions refer to a reply buffer that `attach_values` has not provided yet.
-    awaits_buffer: bool,
+    /// Whether the newest completions refer to a reply buffer that `attach_value_buffer` has not provided yet.
+    awaits_value_buffer: bool,
     /// The range of the most recently taken value, if it was fetched in chunks.
     long_value: Option<Range<usize>>,
     pub(super) internal_outcomes: Vec<InternalOutcome>,
 }
 
 impl Completions {
-    /// Queues the result of an executed command. `value` is a range of the buffer that is attached next.
+    /// Queues an executed command's result. `value_byte_range` locates its value in the buffer passed to `attach_value_buffer` next.
     #[inline]
     pub(super) fn push_applied(
         &mut self,
@@ -68,36 +75,40 @@ impl Completions {
         effect: Effect,
         number: i64,
         evidence: Evidence,
-        range: Range<usize>,
+        value_byte_range: Range<usize>,
     ) {
-        let starts_buffer = !range.is_empty() && !std::mem::replace(&mut self.awaits_buffer, true);
+        let starts_value_buffer =
+            !value_byte_range.is_empty() && !std::mem::replace(&mut self.awaits_value_buffer, true);
         let place = evidence.place;
-        let outcome = Outcome::Applied(Applied { effect, number, value: &[], place });
-        let row =
-            QueuedCompletion { ticket, outcome, evidence, range, starts_buffer, chunked: false };
-        self.queue.push_back(row);
+        self.queue.push_back(QueuedCompletion {
+            ticket,
+            outcome: Outcome::Applied(Applied { effect, number, value: &[], place }),
+            evidence,
+            value_byte_range,
+            starts_value_buffer,
+            is_chunked: false,
+        });
     }
 
     /// Queues the result of an executed command together with the buffer that holds its value.
     pub(super) fn push_with_buffer(
         &mut self,
         ticket: u64,
-        result: (Effect, i64),
+        (effect, number): (Effect, i64),
         evidence: Evidence,
         buffer: Vec<u8>,
         value: Range<usize>,
         is_long: bool,
     ) {
-        let (effect, number) = result;
         self.push_applied(ticket, effect, number, evidence, value);
         let row = self.queue.back_mut().expect("pushed just now");
-        row.chunked = is_long && row.starts_buffer;
-        self.attach_values(|| buffer);
+        row.is_chunked = is_long && row.starts_value_buffer;
+        self.attach_value_buffer(|| buffer);
     }
 
     /// Attaches the value buffer for the results queued since the last call, if any of them has a value.
-    pub(super) fn attach_values(&mut self, values: impl FnOnce() -> Vec<u8>) {
-        if std::mem::take(&mut self.awaits_buffer) {
+    pub(super) fn attach_value_buffer(&mut self, values: impl FnOnce() -> Vec<u8>) {
+        if std::mem::take(&mut self.awaits_value_buffer) {
             self.buffers.push_back(values());
         }
     }
@@ -105,13 +116,16 @@ impl Completions {
     /// Queues an outcome without a value.
     pub(super) fn fail(&mut self, ticket: u64, outcome: Outcome<'static>, evidence: Evidence) {
         if is_internal_ticket(ticket) {
-            let step =
-                InternalOutcome { ticket, outcome, evidence, value: Vec::new(), command: None };
-            return self.internal_outcomes.push(step);
+            return self.internal_outcomes.push(InternalOutcome::new(ticket, outcome, evidence));
         }
-        let (range, starts_buffer, chunked) = (0..0, false, false);
-        let row = QueuedCompletion { ticket, outcome, evidence, range, starts_buffer, chunked };
-        self.queue.push_back(row);
+        self.queue.push_back(QueuedCompletion {
+            ticket,
+            outcome,
+            evidence,
+            value_byte_range: 0..0,
+            starts_value_buffer: false,
+            is_chunked: false,
+        });
     }
 
     /// Rejects a command that has no session or log position to report.
@@ -125,20 +139,21 @@ impl Completions {
         if self.long_value.take().is_some() {
             self.current_buffer = Vec::new();
         }
-        // Copy field by field, because moving a whole row also copies its padding in small moves that stall the CPU.
+        // Copy field by field: moving the whole struct also copies its padding, in small moves that stall the CPU.
         let QueuedCompletion {
             ticket,
             ref outcome,
             ref evidence,
-            ref range,
-            starts_buffer,
-            chunked,
+            ref value_byte_range,
+            starts_value_buffer,
+            is_chunked,
         } = *self.queue.front()?;
-        self.long_value = chunked.then(|| range.clone());
-        if starts_buffer {
+        self.long_value = is_chunked.then(|| value_byte_range.clone());
+        if starts_value_buffer {
             self.current_buffer = self.buffers.pop_front().expect("supplied with its rows");
         }
-        let value = if range.is_empty() { &[] } else { &self.current_buffer[range.clone()] };
+        let range = value_byte_range.clone();
+        let value = if range.is_empty() { &[] } else { &self.current_buffer[range] };
         let outcome = match *outcome {
             Outcome::Applied(Applied { effect, number, place, .. }) => {
                 Outcome::Applied(Applied { effect, number, value, place })
@@ -158,7 +173,7 @@ impl Completions {
         self.queue.front().map(|row| row.ticket)
     }
 
-    /// Takes the buffer and range of the most recently taken value, if it was fetched in chunks.
+    /// Hands over the buffer and byte range of the last dequeued reply, if it was a large one fetched in chunks.
     #[inline]
     pub(super) fn take_long_value(&mut self) -> Option<(Vec<u8>, Range<usize>)> {
         self.long_value.take().map(|value| (std::mem::take(&mut self.current_buffer), value))
@@ -181,11 +196,11 @@ mod tests {
         queue.push_applied(0, Effect::Done, 0, evidence, 0..5);
         queue.fail(1, Outcome::Rejected(Rejection::TimedOut), evidence);
         queue.push_applied(2, Effect::Done, 0, evidence, 7..10);
-        queue.attach_values(|| b"first, 2nd".to_vec());
+        queue.attach_value_buffer(|| b"first, 2nd".to_vec());
         queue.push_applied(3, Effect::Done, 0, evidence, 20..20);
-        queue.attach_values(|| unreachable!("no row needs these values"));
+        queue.attach_value_buffer(|| unreachable!("no row needs these values"));
         queue.push_applied(4, Effect::Done, 0, evidence, 1..4);
-        queue.attach_values(|| b" 3rd".to_vec());
+        queue.attach_value_buffer(|| b" 3rd".to_vec());
         let expected = [Some(&b"first"[..]), None, Some(b"2nd"), Some(b""), Some(b"3rd")];
         for (ticket, expected) in (0..).zip(expected) {
             let completion = queue.take().expect("queued");

@@ -31,12 +31,12 @@ pub(super) const IDLE_TIMEOUT: Micros = Micros::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Link {
     pub(super) purpose: LinkPurpose,
-    /// The group that the connection was opened for, sent in the hello. Zero if none.
+    /// The group that the connection was opened for, as named in its handshake. Zero if none.
     pub(super) group: GroupId,
     pub(super) phase: LinkPhase,
     pub(super) opened_at: Time,
-    /// The deadline of the current handshake phase or map request. For a ready command connection, the time at which it
-    /// is closed if unused; frames have their own deadlines.
+    /// When the current handshake phase or shard map request times out. Once the connection is ready for commands, this
+    /// is its idle timeout instead, because each request has its own deadline.
     pub(super) deadline: Time,
     pub(super) channel_count: usize,
     pub(super) last_received_at: Time,
@@ -48,15 +48,15 @@ pub(super) struct Link {
     pub(super) output: Vec<u8>,
     /// The length of the prefix of `output` that has been written.
     pub(super) written_bytes: usize,
-    pub(super) send_queued: bool,
-    /// On a local connection, the command frames to send by reference instead of copying them to `output`.
-    pub(super) frame_refs: Option<Vec<FrameRef>>,
+    pub(super) is_send_queued: bool,
+    /// For a client inside the node: the command frames to pass by reference instead of copying them to `output`.
+    pub(super) zero_copy_frames: Option<Vec<FrameRef>>,
 }
 
 /// A reference to a command frame that is sent directly from its channel's buffer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameRef {
-    pub(super) channel: usize,
+    pub(super) channel_index: usize,
     pub(super) request_id: u64,
     /// The number of bytes in the link's `output` that precede this frame.
     pub(super) offset: usize,
@@ -84,15 +84,15 @@ impl Link {
         true
     }
 
-    /// Queues a command frame for sending. `channel` is the index of the group's channel that owns the frame.
-    pub(super) fn send(&mut self, batch: &mut Batch, channel: usize) {
-        // Even local writes need checksums, because the log stores their frames verbatim.
-        if self.frame_refs.is_none() || batch.session_sequence.is_some() {
+    /// Queues a command frame for sending. `channel_index` is the index of the group's channel that owns the frame.
+    pub(super) fn send(&mut self, batch: &mut Batch, channel_index: usize) {
+        // A write needs checksums even over an in-process connection, because its frame is stored in the log unchanged.
+        if self.zero_copy_frames.is_none() || batch.session_sequence.is_some() {
             batch.frame.add_checksums();
         }
         let (request_id, offset) = (batch.request_id, self.output.len());
-        match &mut self.frame_refs {
-            Some(refs) => refs.push(FrameRef { channel, request_id, offset }),
+        match &mut self.zero_copy_frames {
+            Some(refs) => refs.push(FrameRef { channel_index, request_id, offset }),
             None => self.output.extend_from_slice(batch.frame.bytes()),
         }
     }

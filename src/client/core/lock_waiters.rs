@@ -10,14 +10,15 @@ use super::unrouted::UnroutedCommand;
 
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
-    /// The lock queue entries, keyed by the internal ticket of their requests.
+    /// This client's waits for locked keys, by the ID of the request that joins the server's queue for the lock.
     pub(super) entries: BTreeMap<u64, LockWaiter>,
     /// Lookup tables for `entries`: by awaited lock, by ordered command sequence and slot, and by wake-up token.
     by_lock: BTreeMap<(Slot, Vec<u8>), u64>,
     by_order_stream: BTreeMap<(u64, Slot), u64>,
     by_token: BTreeMap<i64, u64>,
-    /// Lock queue entries whose waiting commands were resent. Each blocks new locks until its commands are answered.
-    pub(super) granted_entries: Vec<GrantedLockWait>,
+    /// The places in lock queues whose turn has come, so that their commands were resent. The client keeps each place
+    /// until those commands are answered, so that no new lock gets ahead of them.
+    pub(super) granted_lock_waits: Vec<GrantedLockWait>,
 }
 
 #[derive(Debug)]
@@ -25,18 +26,18 @@ pub(super) struct LockWaiter {
     /// The ID that identifies this entry in the group's queue of lock waiters.
     pub(super) id: [u8; 8],
     pub(super) slot: Slot,
-    pub(super) lock: Vec<u8>,
+    pub(super) awaited_lock: Vec<u8>,
     pub(super) commands: Vec<UnroutedCommand>,
-    /// When the queue entry must be renewed. `None` while a request for it is in flight.
+    /// When to renew this place in the server's lock queue. `None` while a request to join or renew is in flight.
     pub(super) renew_at: Option<Time>,
     wakeup_token: Option<i64>,
 }
 
 #[derive(Debug)]
 pub(super) struct GrantedLockWait {
-    pub(super) server_entry_id: [u8; 8],
+    pub(super) queue_entry_id: [u8; 8],
     pub(super) slot: Slot,
-    /// The ticket of the last command that waited in this lock queue entry.
+    /// The request ID (ticket) of the last command that waited for the lock through this queue entry.
     pub(super) ticket: u64,
 }
 
@@ -46,7 +47,7 @@ impl LockWaiters {
         self.entries.is_empty()
     }
 
-    /// Returns the lock queue entry in which earlier commands of the same ordered stream and slot are waiting.
+    /// Returns the ID of the lock wait that holds up earlier commands on `slot` in the command sequence `stream`.
     pub(super) fn find_by_stream(&self, stream: u64, slot: Slot) -> Option<u64> {
         self.by_order_stream.get(&(stream, slot)).copied()
     }
@@ -59,11 +60,11 @@ impl LockWaiters {
         self.by_token.get(&token).copied()
     }
 
-    pub(super) fn insert(&mut self, id: u64, name: [u8; 8], (slot, lock): (Slot, Vec<u8>)) {
-        self.by_lock.insert((slot, lock.clone()), id);
+    pub(super) fn insert(&mut self, id: u64, name: [u8; 8], (slot, awaited_lock): (Slot, Vec<u8>)) {
+        self.by_lock.insert((slot, awaited_lock.clone()), id);
         let (commands, renew_at, wakeup_token) = (Vec::new(), None, None);
-        self.entries
-            .insert(id, LockWaiter { id: name, slot, lock, commands, renew_at, wakeup_token });
+        let waiter = LockWaiter { id: name, slot, awaited_lock, commands, renew_at, wakeup_token };
+        self.entries.insert(id, waiter);
     }
 
     pub(super) fn add_command(&mut self, id: u64, command: UnroutedCommand) {
@@ -73,7 +74,7 @@ impl LockWaiters {
     }
 
     /// Records the token by which the group will wake this lock waiter, and when its queue entry must be renewed.
-    pub(super) fn set_token(&mut self, id: u64, token: i64, renew_at: Time) {
+    pub(super) fn set_wakeup_token(&mut self, id: u64, token: i64, renew_at: Time) {
         let entry = self.entries.get_mut(&id).expect("the caller has looked");
         (entry.wakeup_token, entry.renew_at) = (Some(token), Some(renew_at));
         self.by_token.insert(token, id);
@@ -96,7 +97,7 @@ impl LockWaiters {
 
     pub(super) fn remove_entry(&mut self, id: u64) -> LockWaiter {
         let mut entry = self.entries.remove(&id).expect("the caller has looked");
-        self.by_lock.remove(&(entry.slot, std::mem::take(&mut entry.lock)));
+        self.by_lock.remove(&(entry.slot, std::mem::take(&mut entry.awaited_lock)));
         entry.wakeup_token.map(|token| self.by_token.remove(&token));
         for command in &entry.commands {
             self.by_order_stream.remove(&(command.caller.order_stream, entry.slot));

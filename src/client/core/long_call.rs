@@ -7,17 +7,18 @@ use sunstar_base::Slot;
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::signal::Signal;
 use sunstar_base::stage::{OPERATIONS, RAW};
-use sunstar_wire::client::{OperationKind, Status};
+use sunstar_wire::client::OperationKind::{Call, Get, Put};
+use sunstar_wire::client::Status;
 
 use super::completions::Completions;
 use super::wire_fields::WireFields;
 use crate::api::{Effect, Evidence, OPERATION_OVERHEAD_BYTES, Outcome, Rejection};
 
-/// The maximum number of bytes of a chunked call that are sent with its final step instead of in chunks.
+/// A large command is uploaded in chunks, except for up to this many bytes, which go with the final request.
 pub(super) const UNCHUNKED_MAX: usize = 512 << 10;
 
-/// A call split into prefix, body and suffix. If the call is long, the body is uploaded in chunks. A group stores the
-/// body without a copy if it is exactly the value of a `SET`.
+/// An encoded command in three parts: prefix, body and suffix. If it is too large for one frame, the body is uploaded
+/// in chunks. If the body is exactly a `SET`'s value, the server stores it without copying.
 #[derive(Debug, Default)]
 pub struct LongCall {
     /// The slot of the call's keys.
@@ -30,7 +31,7 @@ pub struct LongCall {
     pub buffer: Vec<u8>,
     /// The body's range within `buffer`.
     pub body: Range<usize>,
-    /// The encoded call's bytes after its large body.
+    /// The part of the encoded command that follows its large payload.
     pub after: Vec<u8>,
 }
 
@@ -57,18 +58,18 @@ impl LongCall {
             }
         };
         let shape = match *commands {
-            [fields @ WireFields { kind: OperationKind::Call, value, .. }] => {
+            [fields @ WireFields { kind: Call, value, .. }] => {
                 call.extend_from_slice(value);
                 fields.write_tail(&mut call);
                 CommandKind::Call
             }
-            [WireFields { kind: OperationKind::Get, key, .. }] => {
+            [WireFields { kind: Get, key, .. }] => {
                 call = call_of([b"GET", key]);
                 CommandKind::Get
             }
-            // Use `SET` only for a put that is uploaded in chunks. A group on an older cluster version must reject this
-            // put, but would accept an unchunked `SET`.
-            [WireFields { kind: OperationKind::Put, key, value, .. }] if value.len() > call_max => {
+            // Convert a put to `SET` only if its value is so long that it is uploaded in chunks. A group on an older
+            // cluster version must reject the oversized put, and it rejects chunks, but would accept a plain `SET`.
+            [WireFields { kind: Put, key, value, .. }] if value.len() > call_max => {
                 push(&[b"SET", key, value]);
                 CommandKind::Put
             }
@@ -116,29 +117,29 @@ fn longest_argument(call: &[u8]) -> Option<Range<usize>> {
 pub(super) struct CallReply {
     pub(super) bytes: Vec<u8>,
     /// The numeric result, as described for [`Applied`](crate::api::Applied).
-    pub(super) number: i64,
+    pub(super) integer_result: i64,
     pub(super) evidence: Evidence,
     pub(super) is_chunked: bool,
 }
 
 impl CommandKind {
     /// Fails all of the call's commands with `outcome`. Their tickets start at `ticket`.
-    pub(super) fn fail(
+    pub(super) fn fail_all_commands(
         self,
         ticket: u64,
         outcome: Outcome<'static>,
         evidence: Evidence,
-        completions: &mut Completions,
+        out: &mut Completions,
     ) {
         let count = if let Self::NativeOperations(count) = self { count } else { 1 };
-        (ticket..).take(count).for_each(|ticket| completions.fail(ticket, outcome, evidence));
+        (ticket..).take(count).for_each(|ticket| out.fail(ticket, outcome, evidence));
     }
 
     /// Decodes the reply and completes the call's commands, whose tickets start at `ticket`.
-    pub(super) fn complete(self, ticket: u64, replied: CallReply, completions: &mut Completions) {
-        let CallReply { bytes, number, evidence, is_chunked } = replied;
+    pub(super) fn complete_from_reply(self, ticket: u64, reply: CallReply, out: &mut Completions) {
+        let CallReply { bytes, integer_result, evidence, is_chunked } = reply;
         let (result, value) = match (self, &bytes[..]) {
-            (Self::Call, all) => ((Effect::Done, number), 0..all.len()),
+            (Self::Call, all) => ((Effect::Done, integer_result), 0..all.len()),
             (Self::Get, all @ [b'$', .., b'\r', b'\n']) => {
                 let start = all.iter().position(|&byte| byte == b'\n').map_or(0, |at| at + 1);
                 ((Effect::Done, 0), start..start.max(all.len() - 2))
@@ -149,7 +150,7 @@ impl CommandKind {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (ticket, [status, number @ ..]) in (ticket..).zip(rows.as_chunks::<9>().0) {
                     let number = i64::from_le_bytes(*number);
-                    finish(ticket, Status::from_number(*status), number, evidence, completions);
+                    finish(ticket, Status::from_number(*status), number, evidence, out);
                 }
                 return;
             }
@@ -159,23 +160,23 @@ impl CommandKind {
                 let evidence = Evidence { atomic: count > 1, ..evidence };
                 for (at, ticket) in (ticket..).take(count).enumerate() {
                     let status = if at == failed { status } else { Status::Aborted };
-                    finish(ticket, status, 0, evidence, completions);
+                    finish(ticket, status, 0, evidence, out);
                 }
                 return;
             }
             (_, error) => {
                 let outcome = Outcome::Rejected(error_to_rejection(error));
-                return self.fail(ticket, outcome, evidence, completions);
+                return self.fail_all_commands(ticket, outcome, evidence, out);
             }
         };
-        completions.push_with_buffer(ticket, result, evidence, bytes, value, is_chunked);
+        out.push_with_buffer(ticket, result, evidence, bytes, value, is_chunked);
     }
 }
 
-fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, to: &mut Completions) {
+fn finish(ticket: u64, status: Status, number: i64, evidence: Evidence, out: &mut Completions) {
     match status_to_result(status) {
-        Ok(effect) => to.push_applied(ticket, effect, number, evidence, 0..0),
-        Err(rejection) => to.fail(ticket, Outcome::Rejected(rejection), evidence),
+        Ok(effect) => out.push_applied(ticket, effect, number, evidence, 0..0),
+        Err(rejection) => out.fail(ticket, Outcome::Rejected(rejection), evidence),
     }
 }
 

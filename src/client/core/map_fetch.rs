@@ -19,7 +19,7 @@ pub(super) struct MapFetch {
     resume_at: Time,
     /// The time of the last successful fetch.
     fetched_at: Time,
-    /// The number of shard map fetches in quick succession without evidence that a newer map exists.
+    /// How many times in quick succession the shard map was refetched, with no sign that it had changed.
     repeated_fetches: u32,
 }
 
@@ -40,10 +40,10 @@ impl MapFetch {
         self.seeds.len()
     }
 
-    /// Cancels any shard map fetch in progress and schedules an immediate fetch from the first seed.
+    /// Cancels any shard map fetch in progress, and starts over at once with the first configured server address.
     pub(super) fn restart(&mut self, shared: &mut SharedState) {
         if let Some(connection) = self.link.take() {
-            shared.close(connection);
+            shared.close_link(connection);
         }
         (self.next_address, self.resume_at, shared.map_stale) = (0, shared.now, true);
     }
@@ -99,7 +99,7 @@ impl MapFetch {
         self.resume_at = shared.now
             + Micros(FETCH_PAUSE_MIN.0 * u64::from(self.repeated_fetches)).min(FETCH_PAUSE_MAX);
         shared.map_stale = false;
-        shared.close(connection);
+        shared.close_link(connection);
     }
 }
 

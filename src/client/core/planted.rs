@@ -15,8 +15,8 @@ sunstar_base::planted_bugs! {
     AwaitedForgotten,
     /// A write whose reply did not fit in a frame is resent as a new command.
     ExecutedSentAgain,
-    /// Only the first command that hits a lock waits; later pipelined commands are resent at once.
+    /// Bug: while a command waits for a lock, later commands of its pipeline are resent at once and can overtake it.
     PipelinePassesHold,
-    /// A client that keeps commands in order wrongly accepts a late reply to reads that it has resent to another node.
+    /// After resending reads to another node, a client that must keep order still accepts the first node's late reply.
     AbandonedReadCounts,
 }

@@ -38,11 +38,11 @@ pub(super) struct SlotRedirects {
 #[derive(Debug, Default)]
 struct RedirectState {
     /// The channel that the latest redirect pointed to.
-    channel: usize,
+    target_channel: usize,
     /// The channel that returned the latest redirect.
     redirected_by: usize,
-    /// Whether the shard map also routes the slot to `channel`, as when a transaction has locked the slot.
-    matches_shard_map: bool,
+    /// Whether the redirect points where the shard map already does. That happens if the slot is locked, not moved.
+    target_matches_map: bool,
     redirected_at: Time,
     /// The number of consecutive redirects, each within `REDIRECT_RESET_PERIOD` of the previous one.
     redirect_count: u32,
@@ -57,7 +57,7 @@ struct RedirectState {
 /// A `WrongSlot` reply that redirects the client to another group.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Redirect {
-    /// The channel that returned the redirect.
+    /// The index of the client's channel to the group that replied with the redirect.
     pub(super) source_channel: usize,
     pub(super) target_channel: usize,
     /// The index of the channel to the group that owns the slot according to the shard map.
@@ -70,8 +70,8 @@ const REDIRECT_RESET_PERIOD: Micros = Micros::from_millis(100);
 /// The most consecutive redirects before the client assumes a loop through three or more groups.
 const REDIRECTS_MAX: u32 = 4;
 
-/// The number of back-offs in a redirect loop after which the client retries the slot's owner in the shard map. They
-/// total about 60 ms, longer than a slot handover.
+/// When redirects go in a loop, the client backs off this many times, and then asks the owner that the shard map names
+/// again. That takes about 60 ms, longer than handing a slot over.
 const PAUSES_UNTIL_MAP_RETRY: u32 = 20;
 
 /// The shortest and longest back-off in a redirect loop, for the first `PAUSES_UNTIL_STUCK` retries.
@@ -81,13 +81,14 @@ const REDIRECT_PAUSE_MAX: Micros = Micros::from_millis(5);
 /// The number of back-offs in a redirect loop (over a second in total) after which a migration counts as stuck.
 const PAUSES_UNTIL_STUCK: u32 = 400;
 
-/// The longest back-off for a slot whose migration is stuck. A round trip must still fit in `REDIRECT_RESET_PERIOD`.
+/// The longest pause between retries for a slot whose migration is stuck. The pause plus one round trip must be shorter
+/// than `REDIRECT_RESET_PERIOD`.
 const STUCK_SLOT_PAUSE_MAX: Micros = Micros::from_millis(50);
 
 impl SlotRedirects {
     /// Returns the channel that `slot` is redirected to, if any.
-    pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
-        self.by_slot.get(&slot).map(|state| state.channel)
+    pub(super) fn channel_for_slot(&self, slot: Slot) -> Option<usize> {
+        self.by_slot.get(&slot).map(|state| state.target_channel)
     }
 
     /// Whether commands may be waiting for a pause to end.
@@ -110,7 +111,7 @@ impl SlotRedirects {
     ) -> bool {
         let Redirect { source_channel, target_channel: mut target, map_owner } = redirect;
         let state = self.by_slot.entry(slot).or_insert_with(|| RedirectState {
-            channel: source_channel,
+            target_channel: source_channel,
             redirected_by: source_channel,
             redirected_at: now,
             resume_at: now,
@@ -124,14 +125,15 @@ impl SlotRedirects {
         let mut is_stuck = false;
         if target == source_channel || is_bounce || state.redirect_count > REDIRECTS_MAX {
             state.pause_count = state.pause_count.saturating_add(1);
-            // Cap the pause: a lock without a queue goes to the first request, so long pauses starve old waiters.
+            // Cap the backoff. A lock with no wait queue goes to the first retry, so long backoffs starve old waiters.
             let pauses_max = if target == source_channel { PAUSES_UNTIL_STUCK } else { u32::MAX };
-            state.resume_at = now + random_backoff(state.pause_count.min(pauses_max), random);
+            state.resume_at = now + random_pause(state.pause_count.min(pauses_max), random);
             is_stuck = state.pause_count.is_multiple_of(PAUSES_UNTIL_MAP_RETRY);
             target = map_owner.filter(|_| is_stuck).unwrap_or(target);
         }
-        (state.channel, state.redirected_by, state.redirected_at) = (target, source_channel, now);
-        state.matches_shard_map = map_owner == Some(target);
+        (state.target_channel, state.redirected_by, state.redirected_at) =
+            (target, source_channel, now);
+        state.target_matches_map = map_owner == Some(target);
         is_stuck
     }
 
@@ -153,16 +155,16 @@ impl SlotRedirects {
     }
 
     /// Moves the commands whose pause has ended into `unrouted`. Returns when the next pause ends.
-    pub(super) fn resume(
+    pub(super) fn resume_paused_commands(
         &mut self,
         now: Time,
         unrouted: &mut Vec<UnroutedCommand>,
     ) -> Option<Time> {
         if self.next_resume_at.is_some_and(|at| at <= now) {
             self.next_resume_at = None;
-            // Drop idle redirects that a lock caused, not a migration, because no new shard map will arrive to clear them.
+            // A new shard map clears a migration's redirects, but not those caused by a lock, so expire these once idle.
             self.by_slot.retain(|_, it| {
-                !(it.matches_shard_map
+                !(it.target_matches_map
                     && it.paused.is_empty()
                     && it.redirected_at + REDIRECT_RESET_PERIOD <= now)
             });
@@ -170,9 +172,9 @@ impl SlotRedirects {
                 if state.resume_at <= now {
                     unrouted.append(&mut state.paused);
                 } else {
-                    let next =
-                        self.next_resume_at.map_or(state.resume_at, |at| at.min(state.resume_at));
-                    self.next_resume_at = Some(next);
+                    let until = state.resume_at;
+                    self.next_resume_at =
+                        Some(self.next_resume_at.map_or(until, |at| at.min(until)));
                 }
             }
         }
@@ -203,13 +205,14 @@ pub(super) fn take_expired(
     unrouted.iter().map(|command| command.caller.deadline).min()
 }
 
-/// Returns a random back-off. Its upper bound grows by a millisecond with each consecutive pause, but stays at
-/// `REDIRECT_PAUSE_MAX` for the duration of a normal slot handover between groups.
-fn random_backoff(pauses: u32, random: &mut fastrand::Rng) -> Micros {
+/// Returns a random delay before retrying a redirected command. Its upper bound grows by 1 ms per retry, up to
+/// `REDIRECT_PAUSE_MAX`. It grows further only once the slot's migration takes unusually long.
+fn random_pause(pauses: u32, random: &mut fastrand::Rng) -> Micros {
     let longest =
         REDIRECT_PAUSE_MIN.0.saturating_mul(u64::from(pauses) + 1).min(REDIRECT_PAUSE_MAX.0);
     let stuck_pause = REDIRECT_PAUSE_MIN.0 * u64::from(pauses.saturating_sub(PAUSES_UNTIL_STUCK));
-    Micros(random.u64(REDIRECT_PAUSE_MIN.0..=(longest + stuck_pause).min(STUCK_SLOT_PAUSE_MAX.0)))
+    let pause_max = (longest + stuck_pause).min(STUCK_SLOT_PAUSE_MAX.0);
+    Micros(random.u64(REDIRECT_PAUSE_MIN.0..=pause_max))
 }
 
 #[cfg(test)]
@@ -228,7 +231,7 @@ mod tests {
             let redirect = Redirect { source_channel, target_channel, map_owner: Some(9) };
             redirects.record(SLOT, redirect, now, &mut random);
         }
-        (redirects.channel_of(SLOT), redirects.is_paused(SLOT, now))
+        (redirects.channel_for_slot(SLOT), redirects.is_paused(SLOT, now))
     }
 
     #[test]
@@ -262,13 +265,13 @@ mod tests {
     #[test]
     fn pauses_grow_to_5_ms_and_in_a_persistent_loop_to_50_ms() {
         let mut random = fastrand::Rng::with_seed(1);
-        let mut longest = |pauses| (0..1_000).map(|_| random_backoff(pauses, &mut random).0).max();
+        let mut longest = |pauses| (0..1_000).map(|_| random_pause(pauses, &mut random).0).max();
         let cases = [(1, 2), (2, 3), (4, 5), (5, 5), (400, 5), (410, 15), (u32::MAX, 50)];
         for (pauses, millis) in cases {
             let longest = longest(pauses).expect("of a thousand");
             assert!((millis * 990..=millis * 1_000).contains(&longest), "{pauses}: {longest}");
         }
-        let shortest = (0..1_000).map(|_| random_backoff(9, &mut random).0).min();
+        let shortest = (0..1_000).map(|_| random_pause(9, &mut random).0).min();
         assert!(shortest >= Some(1_000), "{shortest:?}");
     }
 }

@@ -16,8 +16,8 @@ use sunstar_base::{GroupId, NodeId, PeerCore};
 pub(super) struct RelayRoute {
     /// The gateway's node, which it reaches without sockets.
     pub(super) local_node: NodeId,
-    /// A group ID that selects the remote core that forwards this gateway's frames, since a handshake can name a core
-    /// only by group. The group need not exist.
+    /// Selects which core of another node relays this gateway's requests. It is a group ID because a handshake can only
+    /// ask for "the core of group N". That group need not exist.
     pub(super) group: GroupId,
 }
 

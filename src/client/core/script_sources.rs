@@ -20,12 +20,12 @@ use super::unrouted::UnroutedCommand;
 pub(super) struct ScriptSources {
     /// Each script's source and reference count, by script name.
     by_name: Map<Name, (Arc<[u8]>, usize)>,
-    /// The scripts that each command uses, by its ticket: the first script, and any further ones in a transaction.
+    /// By command ID (ticket), the hashes of the scripts that it runs: the first, and any others in a transaction.
     names_by_ticket: Map<u64, (Name, Vec<Name>)>,
 }
 
 impl ScriptSources {
-    /// Returns the call without its script sources, which are kept until `ticket` is released. `None` if it has none.
+    /// Returns `call` with only its scripts' hashes (`None` if it has no source), and keeps the sources for `ticket`.
     #[inline]
     pub(super) fn strip_sources(&mut self, ticket: u64, call: &[u8]) -> Option<Vec<u8>> {
         let (list, rest) = sources::split(call)?;
@@ -50,11 +50,11 @@ impl ScriptSources {
     #[inline]
     pub(super) fn release_for_ticket(&mut self, ticket: u64) {
         if !self.names_by_ticket.is_empty() {
-            self.drop_references(ticket);
+            self.release_sources_of_ticket(ticket);
         }
     }
 
-    fn drop_references(&mut self, ticket: u64) {
+    fn release_sources_of_ticket(&mut self, ticket: u64) {
         let Some((first, more)) = self.names_by_ticket.remove(&ticket) else { return };
         for name in std::iter::once(first).chain(more) {
             if let Entry::Occupied(mut entry) = self.by_name.entry(name) {
@@ -66,14 +66,15 @@ impl ScriptSources {
         }
     }
 
-    /// Restores a call's script sources, except those in `sent_sources`, which earlier calls already carry. Returns false if
-    /// a source is missing.
+    /// Puts the source text back into a call that names scripts by hash, except for those in `sent_sources`, which
+    /// earlier calls already carry. Returns false if a source is missing.
     pub(super) fn restore(
         &self,
         command: &mut UnroutedCommand,
         sent_sources: &mut BTreeSet<Name>,
     ) -> bool {
-        let Some((list, rest)) = command.call().and_then(sources::split) else { return true };
+        let encoded = command.call();
+        let Some((list, rest)) = encoded.and_then(sources::split) else { return true };
         let supplied = sources::read(list).map(|(name, _)| {
             let (source, _) = self.by_name.get(name)?;
             Some((name, if sent_sources.insert(*name) { &source[..] } else { &[] }))

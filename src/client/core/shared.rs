@@ -16,7 +16,7 @@ use super::blocked_calls::{BlockedCalls, WaitId};
 use super::completions::Completions;
 use super::link::{IDLE_TIMEOUT, Link, LinkPhase, LinkPurpose};
 use super::relay::RelayRoute;
-use super::routing::Routing;
+use super::routing::SlotRoutingTable;
 use super::script_sources::ScriptSources;
 use super::unrouted::{Caller, UnroutedCommand};
 use crate::api::{Evidence, Options};
@@ -27,26 +27,26 @@ pub(super) struct SharedState {
     pub(super) options: Options,
     /// Whether time during which a group reports being busy is excluded from `operation_timeout`.
     pub(super) waits_while_busy: bool,
-    /// Whether frames flag each write that may run only directly after the previous one, so the group keeps the order.
+    /// Whether to flag the writes in a frame that depend on the write before them, so that the group keeps their order.
     pub(super) flags_chained_writes: bool,
     /// The gateway that this client belongs to, if any.
     pub(super) session_owner: Option<SessionOwner>,
     /// Which core of each remote node forwards this client's frames, if the client limits its connections per node.
-    pub(super) relay: Option<RelayRoute>,
+    pub(super) relay_route: Option<RelayRoute>,
     /// The latest time reported by the driver. Never decreases.
     pub(super) now: Time,
     /// A lower bound on the next deadline or timer expiry.
     pub(super) wake_at: Option<Time>,
     pub(super) random: fastrand::Rng,
     /// The routing table. `None` until the first shard map arrives.
-    pub(super) routing: Option<Routing>,
+    pub(super) routing: Option<SlotRoutingTable>,
     /// Whether the client needs a newer shard map. Cleared when one arrives.
     pub(super) map_stale: bool,
     /// When to next refresh the leaders of groups that have several Raft logs (lanes).
     pub(super) leader_refresh_at: Time,
     pub(super) links: VecMap<ConnectionId, Link>,
     /// Each node's core count (at least 1), as reported by shard maps and by the nodes.
-    core_counts: VecMap<NodeId, u16>,
+    core_count_by_node: VecMap<NodeId, u16>,
     /// The shortest round-trip time measured to each node since the latest connection to it was opened.
     round_trip_times: VecMap<NodeId, Micros>,
     /// Connections that channels found unresponsive. The client core closes them immediately.
@@ -75,7 +75,7 @@ pub(super) struct SharedState {
 pub(super) struct MisroutedCommand {
     pub(super) command: UnroutedCommand,
     /// The index of the channel that returned the redirect.
-    pub(super) source: usize,
+    pub(super) source_channel: usize,
     /// The group that the redirect points to, or zero if the server named none.
     pub(super) target: GroupId,
     /// The encoded lock to queue for, if the command hit a lock that has a queue. Otherwise empty.
@@ -116,12 +116,12 @@ impl SharedState {
             waits_while_busy: false,
             flags_chained_writes: true,
             session_owner: None,
-            relay: None,
+            relay_route: None,
             routing: None,
             map_stale: true,
             leader_refresh_at: Time(0),
             links: VecMap::new(),
-            core_counts: VecMap::new(),
+            core_count_by_node: VecMap::new(),
             round_trip_times: VecMap::new(),
             unresponsive_links: Vec::new(),
             actions: VecDeque::new(),
@@ -159,7 +159,7 @@ impl SharedState {
     /// Records that `node` runs `smp` cores. Zero means unknown and is ignored.
     pub(super) fn record_core_count(&mut self, node: NodeId, smp: u16) {
         if smp > 0 {
-            self.core_counts.insert(node, smp);
+            self.core_count_by_node.insert(node, smp);
         }
     }
 
@@ -171,7 +171,7 @@ impl SharedState {
     }
 
     /// Requests the shard map on a command connection, unless a request is already in flight on it.
-    pub(super) fn ask_for_leaders(&mut self, connection: ConnectionId) {
+    pub(super) fn request_map(&mut self, connection: ConnectionId) {
         let Some(link) = self.links.get_mut(&connection) else { return };
         if link.map_requested_at.is_none() {
             (link.map_requested_at, self.leader_refresh_at) =
@@ -181,7 +181,7 @@ impl SharedState {
         }
     }
 
-    /// Updates the node's round-trip time when a shard map arrives on a command connection.
+    /// Times the shard map request just answered on `connection`, and keeps the lowest round-trip time for its node.
     pub(super) fn record_map_rtt(&mut self, connection: ConnectionId) {
         let asked_at =
             self.links.get_mut(&connection).and_then(|link| link.map_requested_at.take());
@@ -201,7 +201,7 @@ impl SharedState {
     }
 
     /// Returns a per-client number for spreading load. The gateways of a node get consecutive numbers.
-    pub(super) fn load_balancing_id(&self) -> u64 {
+    pub(super) fn load_spreading_seed(&self) -> u64 {
         self.session_owner.map_or(self.options.seed, |owner| owner.node.0.wrapping_add(owner.core))
     }
 
@@ -211,14 +211,15 @@ impl SharedState {
 
     /// Returns the core of `node` that would host `group`.
     fn core_of(&self, node: NodeId, group: GroupId) -> PeerCore {
-        let smp = self.core_counts.get(&node).copied().unwrap_or(1);
-        PeerCore { node, core: ShardMap::home_core(group, smp) }
+        let smp = self.core_count_by_node.get(&node).copied().unwrap_or(1);
+        PeerCore { node, core: ShardMap::core_of_group(group, smp) }
     }
 
-    /// Returns the group ID that selects which core of `node` receives the frames for `group`: `group` itself for a
-    /// direct connection, or else the ID of a core that forwards them.
-    pub(super) fn ingress_group(&self, node: NodeId, group: GroupId) -> GroupId {
-        let Some(relay) = self.relay.filter(|it| it.local_node != node) else { return group };
+    /// Returns the group ID to name when connecting to `node`, which decides the core that gets the connection. This is
+    /// `group` to reach that group's core directly, or another group whose core passes the requests on.
+    pub(super) fn group_of_receiving_core(&self, node: NodeId, group: GroupId) -> GroupId {
+        let relay = self.relay_route.filter(|it| it.local_node != node);
+        let Some(relay) = relay else { return group };
         let relaying = self.core_of(node, relay.group);
         let direct = self.links.values().find_map(|link| match link.purpose {
             LinkPurpose::Commands(end) if end.node == node && end != relaying => Some(end),
@@ -227,7 +228,7 @@ impl SharedState {
         if direct.is_none_or(|end| end == self.core_of(node, group)) { group } else { relay.group }
     }
 
-    /// Opens a connection to `address`, with `group` in its hello.
+    /// Opens a connection to `address`. The handshake names `group`, which selects the core that serves it.
     pub(super) fn connect(
         &mut self,
         purpose: LinkPurpose,
@@ -245,11 +246,11 @@ impl SharedState {
         connection
     }
 
-    /// Registers a channel on the connection to `node` that carries frames for `group`, opening it if necessary.
-    /// Returns `None` if the node is not in the map.
+    /// Returns the connection to `node` for `group`'s requests, opening it if necessary, and counts one more user of
+    /// it. Returns `None` if the node is not in the shard map.
     pub(super) fn acquire_link(&mut self, node: NodeId, group: GroupId) -> Option<ConnectionId> {
         let address = self.routing.as_ref()?.addresses.get(&node)?;
-        let group = self.ingress_group(node, group);
+        let group = self.group_of_receiving_core(node, group);
         let purpose = LinkPurpose::Commands(self.core_of(node, group));
         let existing = self.links.iter().find(|(_, link)| link.purpose == purpose);
         let connection = match existing {
@@ -272,11 +273,11 @@ impl SharedState {
         }
     }
 
-    /// Returns whether an established connection was opened for `group` or reaches the core that receives its frames.
+    /// Returns whether `connection` was opened for `group`, or leads to the server core that takes its requests.
     pub(super) fn link_serves_group(&self, connection: ConnectionId, group: GroupId) -> bool {
         let Some(link) = self.links.get(&connection) else { return false };
         let LinkPurpose::Commands(peer_core) = link.purpose else { return false };
-        let entry = self.ingress_group(peer_core.node, group);
+        let entry = self.group_of_receiving_core(peer_core.node, group);
         [group, entry].contains(&link.group) || peer_core == self.core_of(peer_core.node, entry)
     }
 
@@ -287,7 +288,7 @@ impl SharedState {
     }
 
     /// Closes a connection. Later events for it are ignored.
-    pub(super) fn close(&mut self, connection: ConnectionId) {
+    pub(super) fn close_link(&mut self, connection: ConnectionId) {
         if self.links.remove(&connection).is_some() {
             self.actions.push_back(Action::Close { connection });
         }
@@ -308,8 +309,8 @@ impl SharedState {
     /// If the connection does not exist.
     pub(super) fn schedule_send(&mut self, connection: ConnectionId) -> &mut Link {
         let link = self.links.get_mut(&connection).expect("sent on a link that stands");
-        if !link.send_queued {
-            link.send_queued = true;
+        if !link.is_send_queued {
+            link.is_send_queued = true;
             self.actions.push_back(Action::Send { connection });
         }
         link
@@ -324,7 +325,7 @@ impl SharedState {
     }
 
     /// Queues the commands of a batch that was never sent for rerouting.
-    pub(super) fn reroute_staged(&mut self, mut staged: StagedBatch) {
+    pub(super) fn reroute_staged_batch(&mut self, mut staged: StagedBatch) {
         let session =
             (staged.first_sequence != Sequence(0)).then(|| (SessionId::default(), Sequence(1)));
         let frame = staged.builder.seal(0, GroupId::default(), session, SealedRequest::default());
@@ -339,7 +340,7 @@ impl SharedState {
     }
 
     /// Withholds the outcome of a blocked command, and sets a timer for when its wait must be renewed.
-    pub(super) fn defer_blocked_outcome(
+    pub(super) fn defer_blocked_call(
         &mut self,
         key: WaitId,
         evidence: Evidence,

@@ -22,15 +22,16 @@ pub(super) struct ChunkedTransfers {
     /// Calls longer than this many bytes are uploaded in chunks.
     pub(super) chunk_threshold: usize,
     pub(super) chunk_bytes_min: usize,
-    /// The submission number and internal ticket of each transfer that waits for memory to fetch its reply.
+    /// The commands that wait for free memory to download their large replies, as (submission order, request ID).
     pub(super) fetch_queue: BTreeSet<(u64, u64)>,
-    /// The total bytes of the large replies being fetched, the memory now available for them, and its upper limit.
+    /// The total size of the large replies being fetched. The next two fields are the memory that such fetches may use
+    /// now, and the most that they may ever use.
     pub(super) fetching_bytes: usize,
     pub(super) fetch_budget: usize,
     pub(super) fetch_budget_max: usize,
     /// The deadline for reads that wait for memory to fetch a large reply. Each fully fetched reply extends it.
     pub(super) queue_deadline: Time,
-    /// The encoded maximum string length to attach to calls, if it is below the default.
+    /// The limit on string length, encoded to be sent along with each call. Set only if it is below the default.
     pub(super) string_bytes_max: Option<[u8; 4]>,
     /// With `Options::in_order`, the latest chunked write submitted since the last poll.
     pub(super) last_chunked_write: Option<u64>,
@@ -50,7 +51,7 @@ pub(super) struct ChunkedTransfer {
     /// The deadline for retrying a read or waiting for memory. Each received chunk extends it.
     pub(super) deadline: Time,
     /// The later writes that are held back until this chunked command has executed, to preserve their order.
-    pub(super) later_writes: Vec<UnroutedCommand>,
+    pub(super) held_back_writes: Vec<UnroutedCommand>,
 }
 
 #[derive(Debug)]
@@ -91,7 +92,8 @@ impl ChunkedTransfers {
         (bytes / 4).clamp(self.chunk_bytes_min, CHUNK_BYTES_MAX)
     }
 
-    /// Returns the next reply to fetch, as transfer ID and length. Overdue writes go first, since their replies expire.
+    /// Returns the transfer ID and length of the next long reply to fetch. Writes past their deadline go first, because
+    /// the server keeps their replies only for a while.
     pub(super) fn next_reply_to_fetch(&self, now: Time) -> Option<(u64, usize)> {
         let mut queued = self.fetch_queue.iter().map(|&(_, id)| (id, &self.active[&id]));
         let overdue = queued.clone().find(|(_, it)| !it.call.reads && now >= it.deadline);
@@ -102,7 +104,7 @@ impl ChunkedTransfers {
         Some((id, reply_length(handle)))
     }
 
-    pub(super) fn take_queued_fetch(&mut self, id: u64) -> ChunkedTransfer {
+    pub(super) fn dequeue_fetch(&mut self, id: u64) -> ChunkedTransfer {
         let transfer = self.active.remove(&id).expect("it is queued");
         self.fetch_queue.remove(&(transfer.submit_order, id));
         transfer

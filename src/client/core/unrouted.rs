@@ -30,7 +30,7 @@ pub(super) struct Caller {
     /// Whether the command may only be sent directly after the previously submitted one (`machine/chains`).
     pub(super) follows_previous: bool,
     /// Whether the command is a Redis command, whose reply is RESP instead of a raw value.
-    pub(super) is_redis_command: bool,
+    pub(super) is_call: bool,
 }
 
 /// A command that was held back to preserve order. It has had no effect, and is sent once its caller resumes it.
@@ -55,8 +55,8 @@ impl Parked {
 }
 
 impl Caller {
-    /// Returns callers with consecutive tickets, starting at this one, for the commands of an atomic batch.
-    pub(super) fn batch_callers(self) -> impl Iterator<Item = Self> {
+    /// Yields a copy of this caller for each command of an atomic batch, counting the request ID (`ticket`) up.
+    pub(super) fn with_consecutive_tickets(self) -> impl Iterator<Item = Self> {
         (self.ticket..).map(move |ticket| Self { ticket, ..self })
     }
 }
@@ -94,6 +94,6 @@ impl UnroutedCommand {
 
     /// Returns the ticket and deadline of each command.
     pub(super) fn callers(&self) -> impl Iterator<Item = Caller> {
-        self.caller.batch_callers().take(self.commands.len())
+        self.caller.with_consecutive_tickets().take(self.commands.len())
     }
 }

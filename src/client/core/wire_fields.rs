@@ -39,7 +39,7 @@ pub(crate) struct WireFields<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
     /// A suffix of `value` that is written directly into the frame.
-    pub(super) suffix: Option<&'a Tail<'a>>,
+    pub(super) tail: Option<&'a Tail<'a>>,
     pub(super) expected: &'a [u8],
     /// Whether the command is a read, which bypasses the log.
     pub(super) is_read: bool,
@@ -50,7 +50,7 @@ impl<'a> Command<'a> {
     pub(crate) fn to_wire(self, number: &'a mut [u8; 8]) -> WireFields<'a> {
         let plain = |kind, key, value| {
             let is_read = kind == OperationKind::Get;
-            WireFields { kind, flags: 0, key, value, suffix: None, expected: &[], is_read }
+            WireFields { kind, flags: 0, key, value, tail: None, expected: &[], is_read }
         };
         let comparison = |kind, key, value, expected: Option<&'a [u8]>| {
             let flags = if expected.is_none() { FLAG_EXPECT_ABSENT } else { 0 };
@@ -88,7 +88,7 @@ impl<'a> Command<'a> {
 impl<'a> WireFields<'a> {
     /// Attaches the maximum string length, if one is set, to a `Call` operation.
     #[inline]
-    pub(super) fn with_max_len(self, string_max: Option<&'a [u8; 4]>) -> Self {
+    pub(super) fn with_string_length_limit(self, string_max: Option<&'a [u8; 4]>) -> Self {
         match string_max {
             Some(expected) if self.kind == OperationKind::Call => Self { expected, ..self },
             _ => self,
@@ -132,11 +132,11 @@ impl<'a> WireFields<'a> {
     }
 
     pub(super) fn tail_length(&self) -> usize {
-        self.suffix.map_or(0, |tail| tail.length)
+        self.tail.map_or(0, |tail| tail.length)
     }
 
     pub(super) fn write_tail(&self, out: &mut Vec<u8>) {
-        if let Some(tail) = self.suffix {
+        if let Some(tail) = self.tail {
             (tail.append_bytes)(out);
         }
     }
@@ -186,6 +186,6 @@ impl OwnedWireFields {
 
     pub(crate) fn wire_fields(&self) -> WireFields<'_> {
         let Self { kind, flags, ref key, ref value, ref expected, is_read } = *self;
-        WireFields { kind, flags, key, value, suffix: None, expected, is_read }
+        WireFields { kind, flags, key, value, tail: None, expected, is_read }
     }
 }

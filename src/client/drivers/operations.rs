@@ -2,7 +2,7 @@
 
 /// Defines `get`, `put` and the other operations for a client whose `execute` returns a future
 /// [`Answer`](crate::api::Answer). The names that the methods use must be in scope.
-// This is a macro because callers would have to import a trait, and only the tokio client's futures are `Send`.
+// A trait would not do: callers would have to import it, and its futures could not be `Send` for tokio only.
 macro_rules! operations {
     () => {
         /// Reads a value linearizably; `None` if the key is absent.
@@ -108,7 +108,7 @@ macro_rules! operations {
             request.start(self.operation_timeout());
             loop {
                 let outcome = self.execute(request.command()).await;
-                let Some(answer) = request.advance(outcome)? else { continue };
+                let Some(answer) = request.handle_answer(outcome)? else { continue };
                 if request.prepare_reply_release(&answer) {
                     drop(self.execute(request.command()));
                 }

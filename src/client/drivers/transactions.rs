@@ -9,7 +9,7 @@ macro_rules! transactions {
         pub struct Transaction<$($runtime: $bound)?> {
             client: Client<$($runtime)?>,
             attempt: Attempt,
-            /// Returns the attempt to `Client::transaction` when this value is dropped.
+            /// The channel that hands the transaction's state back to `Client::transaction` when this value is dropped.
             giver: Option<CellSender<Ended<$($runtime)?>>>,
         }
 

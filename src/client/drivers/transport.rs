@@ -44,7 +44,8 @@ impl Transport {
                 // Flush the TLS session's own records first, such as the alert after a failure.
                 tunnel.flush(output);
                 if output.is_empty() && !tunnel.is_handshaking() {
-                    // Encrypt in chunks, so that the state machine knows which bytes were definitely not sent.
+                    // Encrypted bytes count as sent, so encrypt little at a time: after a failure, the rest is known to
+                    // be unsent.
                     let portion = machine.unsent(id).chunks(64 << 10).next().unwrap_or_default();
                     tunnel.encrypt(portion)?;
                     machine.handle_sent(id, portion.len());

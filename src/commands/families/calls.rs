@@ -6,14 +6,15 @@
 
 use super::prelude::*;
 
-/// The empty key access flags of internal commands. They count as a write when a script calls `OBJECT` or `MEMORY`.
-const UNSPECIFIED_ACCESS: Access = Access::empty();
+/// Internal commands do not declare whether they read or write a key. When a script calls `OBJECT` or `MEMORY`, such an
+/// undeclared access counts as a write.
+const EMPTY_KEY_ACCESS_FLAGS: Access = Access::empty();
 
 family! {
-    Call(CallCommand), Command::defaults("", Categories::empty());
+    Call(CallCommand), Command::family_defaults("", Categories::empty());
 
     CALL_CLOCK("clock", 2, [READONLY], Safe, "", "Returns the date in a key's slot.")
-        { keys: &[first(UNSPECIFIED_ACCESS)], version: ClusterVersion::FIFTH }
+        { keys: &[first(EMPTY_KEY_ACCESS_FLAGS)], version: ClusterVersion::FIFTH }
     CALL_COUNTSLOT("countslot", 1, [READONLY], Safe, "", "Counts the keys of a slot.")
         { stands_for: Some(Id::DBSIZE) }
     CALL_COUNTSLOTS("countslots", 2, [READONLY], Safe, "", "Counts the keys from a slot on.")
@@ -27,11 +28,11 @@ family! {
         { stands_for: Some(Id::KEYS) }
     CALL_LOADSLOT("loadslot", -1, [WRITE DENYOOM], Safe, "", "Restores a slot from a backup.") {}
     CALL_MEMORY("memory", -2, [READONLY], Safe, "", "MEMORY USAGE.")
-        { keys: &[second(UNSPECIFIED_ACCESS)] }
+        { keys: &[key_in_second_argument(EMPTY_KEY_ACCESS_FLAGS)] }
     CALL_OBJECT("object", -2, [READONLY], Safe, "", "The subcommands of OBJECT.")
-        { keys: &[second(UNSPECIFIED_ACCESS)] }
+        { keys: &[key_in_second_argument(EMPTY_KEY_ACCESS_FLAGS)] }
     CALL_ONCE("once", -5, [WRITE], Safe, "", "Executes a call unless its result is remembered.")
-        { keys: &[first(UNSPECIFIED_ACCESS)] }
+        { keys: &[first(EMPTY_KEY_ACCESS_FLAGS)] }
     CALL_PUBLISH("publish", 3, [WRITE ELEMENTS], Safe, "", "PUBLISH from a script.")
         { channels: ChannelArgs::First, version: ClusterVersion::THIRD }
     CALL_RANDOMSLOT("randomslot", -1, [READONLY], Safe, "", "Picks a key of a slot.")
@@ -41,15 +42,15 @@ family! {
     CALL_REGISTRY_RO("registry_ro", -2, [READONLY], Safe, "", "Reads the stored scripts and libraries.")
         { version: ClusterVersion::THIRD }
     CALL_RUN("run", -6, [WRITE NO_MANDATORY_KEYS], Safe, "", "Runs a script.")
-        { keys: &[counted_keys(5, UNSPECIFIED_ACCESS)], version: ClusterVersion::THIRD }
+        { keys: &[counted_keys(5, EMPTY_KEY_ACCESS_FLAGS)], version: ClusterVersion::THIRD }
     CALL_RUN_RO("run_ro", -6, [READONLY NO_MANDATORY_KEYS], Safe, "", "Runs a script that only reads.")
-        { keys: &[counted_keys(5, UNSPECIFIED_ACCESS)], version: ClusterVersion::THIRD }
+        { keys: &[counted_keys(5, EMPTY_KEY_ACCESS_FLAGS)], version: ClusterVersion::THIRD }
     CALL_SCANSLOT("scanslot", -2, [READONLY], Safe, "", "Lists the keys of a slot in steps.")
         { stands_for: Some(Id::SCAN) }
     CALL_SCANSLOTS("scanslots", -2, [READONLY], Safe, "", "Lists the keys from a slot on in steps.")
         { stands_for: Some(Id::SCAN) }
     CALL_SESSION("session", -2, [WRITE], Safe, "", "The subcommands of SESSION.")
-        { keys: &[second(UNSPECIFIED_ACCESS)] }
+        { keys: &[key_in_second_argument(EMPTY_KEY_ACCESS_FLAGS)] }
     CALL_SLOTHASH("slothash", -1, [READONLY], Safe, "", "Returns the hash of a slot's content.") {}
     CALL_SPUBLISH("spublish", 3, [WRITE ELEMENTS], Safe, "", "SPUBLISH from a script.")
         { channels: ChannelArgs::First, version: ClusterVersion::THIRD }
@@ -58,9 +59,9 @@ family! {
     CALL_SWAPSLOTS("swapslots", 3, [WRITE], Safe, "", "Swaps two databases from a slot on.")
         { version: ClusterVersion::THIRD }
     CALL_UNWATCH("unwatch", -3, [WRITE], Safe, "", "Releases the marks of watched keys.")
-        { keys: &[key_value_pairs(UNSPECIFIED_ACCESS)], version: ClusterVersion::SECOND }
+        { keys: &[key_value_pairs(EMPTY_KEY_ACCESS_FLAGS)], version: ClusterVersion::SECOND }
     CALL_VERSION("version", -2, [READONLY], Safe, "", "Returns the signs of keys.")
-        { keys: &[keys_from(1, UNSPECIFIED_ACCESS)], stands_for: Some(Id::WATCH) }
+        { keys: &[keys_from_position(1, EMPTY_KEY_ACCESS_FLAGS)], stands_for: Some(Id::WATCH) }
     CALL_WATCH("watch", -2, [WRITE], Safe, "", "Returns the signs of keys, and marks those that are absent.")
-        { keys: &[keys_from(1, UNSPECIFIED_ACCESS)], version: ClusterVersion::SECOND }
+        { keys: &[keys_from_position(1, EMPTY_KEY_ACCESS_FLAGS)], version: ClusterVersion::SECOND }
 }

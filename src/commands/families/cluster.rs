@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Cluster(ClusterCommand), Command::defaults("cluster", Categories::empty());
+    Cluster(ClusterCommand), Command::family_defaults("cluster", Categories::empty());
 
     ASKING("asking", 1, [FAST], Safe, "3.0.0", "Signals that a cluster client is following an -ASK redirect.")
         { topics: Categories::CONNECTION, in_scripts: UnknownCommand }

@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 
-/// The alternatives that `CLIENT KILL` and `CLIENT LIST` share in their synopses.
+/// The syntax of the client filters that both `CLIENT KILL` and `CLIENT LIST` accept.
 macro_rules! client_filters {
     () => {
         "ID client-id ... | TYPE <client-type: NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB> | USER username | \
@@ -14,7 +14,7 @@ macro_rules! client_filters {
 }
 
 family! {
-    Connection(ConnectionCommand), Command::defaults("connection", Categories::CONNECTION);
+    Connection(ConnectionCommand), Command::family_defaults("connection", Categories::CONNECTION);
 
     AUTH("auth", -2, [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY], Safe, "1.0.0", "Authenticates the connection.")
         { synopsis: "[username] password" }
@@ -72,14 +72,14 @@ family! {
             "Returns helpful text about the different subcommands.") {}
     ]
     ECHO("echo", 2, [LOADING STALE FAST], Safe, "1.0.0", "Returns the given string.")
-        { synopsis: "message", in_scripts: Runs }
+        { synopsis: "message", in_scripts: Allowed }
     HELLO("hello", -1, [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY], Safe, "6.0.0",
         "Handshakes with the Redis server.")
         { synopsis: "[arguments: protover [AUTH <auth: username password>] [SETNAME clientname]]" }
     PING("ping", -1, [FAST], Safe, "1.0.0", "Returns the server's liveliness response.")
-        { synopsis: "[message]", tips: &[ALL_SHARDS, ALL_SUCCEEDED], in_scripts: Runs }
+        { synopsis: "[message]", tips: &[ALL_SHARDS, ALL_SUCCEEDED], in_scripts: Allowed }
     QUIT("quit", -1, [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY], Safe, "1.0.0", "Closes the connection.") {}
     RESET("reset", 1, [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY], Safe, "6.2.0", "Resets the connection.") {}
     SELECT("select", 2, [LOADING STALE FAST], Safe, "1.0.0", "Changes the selected database.")
-        { synopsis: "index", in_scripts: Runs }
+        { synopsis: "index", in_scripts: Allowed }
 }

@@ -2,15 +2,15 @@
 
 pub(super) use sunstar_base::ClusterVersion;
 
-pub(super) use crate::EventRule::{
-    ByHandler, ByOptions, Edit, EditOrNoop, Rename, Replace, Silent, StoreEach, StoreOrDelete,
-    StreamAppend, Transfer, TwoEvents,
+pub(super) use crate::BehaviorInScripts::{Allowed, NotAllowed, ReplacedByCommand, UnknownCommand};
+pub(super) use crate::KeyspaceEventRule::{
+    ChosenByArguments, ChosenByHandler, EditEachKey, EditEvenIfUnchanged, EditTwoKeys,
+    EmitAsNewKey, NoEvent, Rename, StoreEach, StoreOrDelete, StreamAppend, TwoEvents,
 };
-pub(super) use crate::ScriptMode::{NotAllowed, Runs, RunsAs, UnknownCommand};
 pub(super) use crate::event::{generic, hash, list, set, sorted_set, stream, string};
 pub(super) use crate::{
-    Access, Categories, ChannelArgs, Command, CommandTip, EventRule, Flags, Id, KeySpec, Risk,
-    Search,
+    Access, Categories, ChannelArgs, Command, CommandTip, Flags, Id, KeySearchMethod, KeySpec,
+    KeyspaceEventRule, Risk,
 };
 
 pub(super) const RO: Access = Access::RO;
@@ -25,19 +25,19 @@ pub(super) const RW_DELETE: Access = Access::RW.union(Access::DELETE);
 pub(super) const OW_UPDATE: Access = Access::OW.union(Access::UPDATE);
 pub(super) const OW_INSERT: Access = Access::OW.union(Access::INSERT);
 pub(super) const RM_DELETE: Access = Access::RM.union(Access::DELETE);
-pub(super) const VARIABLE_ACCESS: Access = RW_ACCESS_UPDATE.union(Access::VARIABLE_FLAGS);
+pub(super) const RW_VARIABLE_FLAGS: Access = RW_ACCESS_UPDATE.union(Access::VARIABLE_FLAGS);
 
 pub(super) const NONDETERMINISTIC: CommandTip = CommandTip("nondeterministic_output");
-pub(super) const UNORDERED_TIP: CommandTip = CommandTip("nondeterministic_output_order");
+pub(super) const UNORDERED_OUTPUT_TIP: CommandTip = CommandTip("nondeterministic_output_order");
 pub(super) const ALL_NODES: CommandTip = CommandTip("request_policy:all_nodes");
 pub(super) const ALL_SHARDS: CommandTip = CommandTip("request_policy:all_shards");
 pub(super) const MULTI_SHARD: CommandTip = CommandTip("request_policy:multi_shard");
 pub(super) const SPECIAL_REQUEST_TIP: CommandTip = CommandTip("request_policy:special");
 pub(super) const ALL_SUCCEEDED: CommandTip = CommandTip("response_policy:all_succeeded");
 pub(super) const ONE_SUCCEEDED: CommandTip = CommandTip("response_policy:one_succeeded");
-pub(super) const AGG_AND: CommandTip = CommandTip("response_policy:agg_logical_and");
-pub(super) const AGG_MIN: CommandTip = CommandTip("response_policy:agg_min");
-pub(super) const AGG_SUM: CommandTip = CommandTip("response_policy:agg_sum");
+pub(super) const AND_OF_REPLIES_TIP: CommandTip = CommandTip("response_policy:agg_logical_and");
+pub(super) const MIN_OF_REPLIES_TIP: CommandTip = CommandTip("response_policy:agg_min");
+pub(super) const SUM_OF_REPLIES_TIP: CommandTip = CommandTip("response_policy:agg_sum");
 pub(super) const SPECIAL_RESPONSE_TIP: CommandTip = CommandTip("response_policy:special");
 
 /// Specifies that the first argument is the key.
@@ -46,27 +46,31 @@ pub(super) const fn first(access: Access) -> KeySpec {
 }
 
 /// Specifies that the second argument is the key.
-pub(super) const fn second(access: Access) -> KeySpec {
+pub(super) const fn key_in_second_argument(access: Access) -> KeySpec {
     KeySpec::range(2, 2, access)
 }
 
 /// Specifies that all arguments from `position` on are keys.
-pub(super) const fn keys_from(position: i32, access: Access) -> KeySpec {
+pub(super) const fn keys_from_position(position: i32, access: Access) -> KeySpec {
     KeySpec::range(position, -1, access)
 }
 
 /// Specifies that the first of each pair of arguments is a key.
 pub(super) const fn key_value_pairs(access: Access) -> KeySpec {
-    KeySpec { step: 2, ..keys_from(1, access) }
+    KeySpec { step: 2, ..keys_from_position(1, access) }
 }
 
 /// Specifies that the argument at `position` is the number of keys that follow it.
 pub(super) const fn counted_keys(position: i32, access: Access) -> KeySpec {
-    keys_by_search(Search::Counted, position, access)
+    key_spec_with_search(KeySearchMethod::NumKeysArgument, position, access)
 }
 
 /// Returns a key specification whose keys are located by the method `search`, from argument `position` on.
-pub(super) const fn keys_by_search(search: Search, position: i32, access: Access) -> KeySpec {
+pub(super) const fn key_spec_with_search(
+    search: KeySearchMethod,
+    position: i32,
+    access: Access,
+) -> KeySpec {
     KeySpec { search, ..KeySpec::range(position, position, access) }
 }
 

@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Scripting(ScriptingCommand), Command::defaults("scripting", Categories::SCRIPTING);
+    Scripting(ScriptingCommand), Command::family_defaults("scripting", Categories::SCRIPTING);
 
     EVAL("eval", -3, [NOSCRIPT STALE SKIP_MONITOR NO_MANDATORY_KEYS], Safe, "2.6.0", "Runs a Lua script.")
         { synopsis: "script numkeys [key ...] [arg ...]", keys: &[counted_keys(2, RW_ACCESS_UPDATE)] }
@@ -30,7 +30,7 @@ family! {
             "Waits until a running function was stopped at its limit.")
             { tips: &[ALL_SHARDS, ONE_SUCCEEDED] }
         FUNCTION_LIST("function|list", -2, [NOSCRIPT], Safe, "7.0.0", "Returns information about all libraries.")
-            { synopsis: "[LIBRARYNAME library-name-pattern] [WITHCODE]", tips: &[UNORDERED_TIP] }
+            { synopsis: "[LIBRARYNAME library-name-pattern] [WITHCODE]", tips: &[UNORDERED_OUTPUT_TIP] }
         FUNCTION_LOAD("function|load", -3, [WRITE DENYOOM NOSCRIPT], Safe, "7.0.0",
             "Stores a library for the whole cluster.")
             { synopsis: "[REPLACE] function-code", tips: &[ALL_SHARDS, ALL_SUCCEEDED] }
@@ -46,7 +46,7 @@ family! {
         SCRIPT_DEBUG("script|debug", 3, [NOSCRIPT], Safe, "3.2.0", "Accepts only NO: there is no debugger.")
             { synopsis: "<mode: YES | SYNC | NO>" }
         SCRIPT_EXISTS("script|exists", -3, [NOSCRIPT], Safe, "2.6.0", "Says which scripts the cluster has.")
-            { synopsis: "sha1 ...", tips: &[ALL_SHARDS, AGG_AND] }
+            { synopsis: "sha1 ...", tips: &[ALL_SHARDS, AND_OF_REPLIES_TIP] }
         SCRIPT_FLUSH("script|flush", -2, [NOSCRIPT], Safe, "2.6.0", "Removes all scripts.")
             { synopsis: "[flush-type: ASYNC | SYNC]", tips: &[ALL_NODES, ALL_SUCCEEDED] }
         SCRIPT_KILL("script|kill", 2, [NOSCRIPT ALLOW_BUSY], Safe, "2.6.0",

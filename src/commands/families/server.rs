@@ -5,7 +5,7 @@
 use super::prelude::*;
 
 family! {
-    Server(ServerCommand), Command::defaults("server", Categories::empty());
+    Server(ServerCommand), Command::family_defaults("server", Categories::empty());
 
     ACL("acl", -2, [], Safe, "6.0.0", "A container for Access List Control commands.") {} [
         ACL_CAT("acl|cat", -2, [NOSCRIPT LOADING STALE], Safe, "6.0.0",
@@ -47,11 +47,11 @@ family! {
     BGSAVE("bgsave", -1, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "1.0.0", "Does nothing: every write is durable.")
         { synopsis: "[SCHEDULE]", version: ClusterVersion::FIFTH }
     COMMAND("command", -1, [LOADING STALE], Safe, "2.8.13", "Returns detailed information about all commands.")
-        { topics: Categories::CONNECTION, tips: &[UNORDERED_TIP] } [
+        { topics: Categories::CONNECTION, tips: &[UNORDERED_OUTPUT_TIP] } [
         COMMAND_COUNT("command|count", 2, [LOADING STALE], Safe, "2.8.13", "Returns a count of commands.") {}
         COMMAND_DOCS("command|docs", -2, [LOADING STALE], Safe, "7.0.0",
             "Returns documentary information about one, multiple or all commands.")
-            { synopsis: "[command-name ...]", tips: &[UNORDERED_TIP] }
+            { synopsis: "[command-name ...]", tips: &[UNORDERED_OUTPUT_TIP] }
         COMMAND_GETKEYS("command|getkeys", -3, [LOADING STALE], Safe, "2.8.13",
             "Extracts the key names from an arbitrary command.")
             { synopsis: "command [arg ...]" }
@@ -60,10 +60,10 @@ family! {
             { synopsis: "command [arg ...]" }
         COMMAND_INFO("command|info", -2, [LOADING STALE], Safe, "2.8.13",
             "Returns information about one, multiple or all commands.")
-            { synopsis: "[command-name ...]", tips: &[UNORDERED_TIP] }
+            { synopsis: "[command-name ...]", tips: &[UNORDERED_OUTPUT_TIP] }
         COMMAND_LIST("command|list", -2, [LOADING STALE], Safe, "7.0.0", "Returns a list of command names.")
             { synopsis: "[FILTERBY <filterby: MODULE module-name | ACLCAT category | PATTERN pattern>]",
-              tips: &[UNORDERED_TIP] }
+              tips: &[UNORDERED_OUTPUT_TIP] }
         COMMAND_HELP("command|help", 2, [LOADING STALE], Safe, "5.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]
@@ -84,15 +84,15 @@ family! {
             "Returns helpful text about the different subcommands.") {}
     ]
     DBSIZE("dbsize", 1, [READONLY FAST KEYSPACE], Safe, "1.0.0", "Returns the number of keys in the database.")
-        { topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, AGG_SUM], in_scripts: Runs }
+        { topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, SUM_OF_REPLIES_TIP], in_scripts: Allowed }
     FLUSHALL("flushall", -1, [WRITE PER_KEY KEYSPACE], Dangerous, "1.0.0", "Removes all keys from all databases.")
         { synopsis: "[flush-type: ASYNC | SYNC]", topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, ALL_SUCCEEDED],
-          in_scripts: Runs }
+          in_scripts: Allowed }
     FLUSHDB("flushdb", -1, [WRITE PER_KEY KEYSPACE], Dangerous, "1.0.0", "Remove all keys from the current database.")
         { synopsis: "[flush-type: ASYNC | SYNC]", topics: Categories::KEYSPACE, tips: &[ALL_SHARDS, ALL_SUCCEEDED],
-          in_scripts: Runs }
+          in_scripts: Allowed }
     INFO("info", -1, [LOADING STALE], Dangerous, "1.0.0", "Returns information and statistics about the server.")
-        { synopsis: "[section ...]", tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP], in_scripts: Runs }
+        { synopsis: "[section ...]", tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP], in_scripts: Allowed }
     LASTSAVE("lastsave", 1, [LOADING STALE FAST], Dangerous, "1.0.0",
         "Returns the Unix timestamp of the last successful save to disk.")
         { topics: Categories::ADMIN, tips: &[NONDETERMINISTIC] }
@@ -114,14 +114,14 @@ family! {
             { tips: &[NONDETERMINISTIC, ALL_NODES, SPECIAL_RESPONSE_TIP] }
         LATENCY_RESET("latency|reset", -2, [ADMIN NOSCRIPT LOADING STALE], Dangerous, "2.8.13",
             "Resets the latency data for one or more events.")
-            { synopsis: "[event ...]", tips: &[ALL_NODES, AGG_SUM] }
+            { synopsis: "[event ...]", tips: &[ALL_NODES, SUM_OF_REPLIES_TIP] }
         LATENCY_HELP("latency|help", 2, [LOADING STALE], Safe, "2.8.13",
             "Returns helpful text about the different subcommands.") {}
     ]
     LOLWUT("lolwut", -1, [READONLY FAST], Safe, "5.0.0", "Displays computer art and the Redis version")
         { synopsis: "[VERSION version]", in_scripts: UnknownCommand }
     MEMORY("memory", -2, [], Safe, "4.0.0", "A container for memory diagnostics commands.")
-        { in_scripts: RunsAs(Id::CALL_MEMORY) } [
+        { in_scripts: ReplacedByCommand(Id::CALL_MEMORY) } [
         MEMORY_DOCTOR("memory|doctor", 2, [], Safe, "4.0.0", "Outputs a memory problems report.")
             { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
         MEMORY_MALLOC_STATS("memory|malloc-stats", 2, [], Safe, "4.0.0", "Returns the allocator statistics.")
@@ -131,13 +131,13 @@ family! {
         MEMORY_STATS("memory|stats", 2, [], Safe, "4.0.0", "Returns details about memory usage.")
             { tips: &[NONDETERMINISTIC, ALL_SHARDS, SPECIAL_RESPONSE_TIP] }
         MEMORY_USAGE("memory|usage", -3, [READONLY], Safe, "4.0.0", "Estimates the memory usage of a key.")
-            { synopsis: "key [SAMPLES count]", keys: &[second(RO)] }
+            { synopsis: "key [SAMPLES count]", keys: &[key_in_second_argument(RO)] }
         MEMORY_HELP("memory|help", 2, [LOADING STALE], Safe, "4.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]
     MODULE("module", -2, [], Safe, "4.0.0", "A container for module commands.") {} [
         MODULE_LIST("module|list", 2, [ADMIN NOSCRIPT UNAUDITED], Dangerous, "4.0.0", "Returns all loaded modules.")
-            { tips: &[UNORDERED_TIP] }
+            { tips: &[UNORDERED_OUTPUT_TIP] }
         MODULE_HELP("module|help", 2, [LOADING STALE], Safe, "5.0.0",
             "Returns helpful text about the different subcommands.") {}
     ]
@@ -183,7 +183,7 @@ family! {
             { synopsis: "[count]", tips: &[ALL_NODES, NONDETERMINISTIC] }
         SLOWLOG_LEN("slowlog|len", 2, [ADMIN LOADING STALE UNAUDITED], Dangerous, "2.2.12",
             "Returns the number of entries in the slow log.")
-            { tips: &[ALL_NODES, AGG_SUM, NONDETERMINISTIC] }
+            { tips: &[ALL_NODES, SUM_OF_REPLIES_TIP, NONDETERMINISTIC] }
         SLOWLOG_RESET("slowlog|reset", 2, [ADMIN LOADING STALE], Dangerous, "2.2.12",
             "Clears all entries from the slow log.")
             { tips: &[ALL_NODES, ALL_SUCCEEDED] }
@@ -191,9 +191,9 @@ family! {
             "Returns helpful text about the different subcommands.") {}
     ]
     SWAPDB("swapdb", 3, [WRITE FAST KEYSPACE], Dangerous, "4.0.0", "Swaps two databases.")
-        { synopsis: "index1 index2", topics: Categories::KEYSPACE, in_scripts: Runs }
+        { synopsis: "index1 index2", topics: Categories::KEYSPACE, in_scripts: Allowed }
     SYNC("sync", 1, [ADMIN NOSCRIPT], Dangerous, "1.0.0", "Sends one moment of the cluster as an RDB file.")
         { version: ClusterVersion::FIFTH }
     TIME("time", 1, [LOADING STALE FAST], Safe, "2.6.0", "Returns the server time.")
-        { tips: &[NONDETERMINISTIC], in_scripts: Runs }
+        { tips: &[NONDETERMINISTIC], in_scripts: Allowed }
 }

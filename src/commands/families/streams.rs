@@ -25,35 +25,35 @@ family! {
         { synopsis: "key group consumer min-idle-time id ... [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] \
               [FORCE] [JUSTID] [LASTID lastid]", keys: &[first(RW_UPDATE)], tips: &[NONDETERMINISTIC], version: CONSUMER_GROUPS_VERSION }
     XDEL("xdel", -3, [WRITE FAST], Safe, "5.0.0", "Removes entries.")
-        { synopsis: "key id ...", keys: &[first(RW_DELETE)], event: Edit(stream("xdel")) }
+        { synopsis: "key id ...", keys: &[first(RW_DELETE)], event: EditEachKey(stream("xdel")) }
     XDELEX("xdelex", -5, [WRITE FAST], Safe, "8.2.0", "Removes entries with regard to the consumer groups.")
         { synopsis: "key [condition: KEEPREF | DELREF | ACKED] IDS <ids: numids id ...>", keys: &[first(RW_DELETE)],
           version: CONSUMER_GROUPS_VERSION }
     XGROUP("xgroup", -2, [], Safe, "5.0.0", "Manages consumer groups.") { version: CONSUMER_GROUPS_VERSION } [
         XGROUP_CREATE("xgroup|create", -5, [WRITE DENYOOM], Safe, "5.0.0", "Adds a consumer group.")
-            { synopsis: "key group id [MKSTREAM] [ENTRIESREAD entries-read]", keys: &[second(RW_INSERT)],
-              event: Edit(stream("xgroup-create")), version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key group id [MKSTREAM] [ENTRIESREAD entries-read]", keys: &[key_in_second_argument(RW_INSERT)],
+              event: EditEachKey(stream("xgroup-create")), version: CONSUMER_GROUPS_VERSION }
         XGROUP_CREATECONSUMER("xgroup|createconsumer", 5, [WRITE DENYOOM], Safe, "6.2.0", "Adds a consumer.")
-            { synopsis: "key group consumer", keys: &[second(RW_INSERT)], event: Edit(stream("xgroup-createconsumer")),
+            { synopsis: "key group consumer", keys: &[key_in_second_argument(RW_INSERT)], event: EditEachKey(stream("xgroup-createconsumer")),
               version: CONSUMER_GROUPS_VERSION }
         XGROUP_DELCONSUMER("xgroup|delconsumer", 5, [WRITE], Safe, "5.0.0", "Removes a consumer and its pending entries.")
-            { synopsis: "key group consumer", keys: &[second(RW_DELETE)], event: Edit(stream("xgroup-delconsumer")),
+            { synopsis: "key group consumer", keys: &[key_in_second_argument(RW_DELETE)], event: EditEachKey(stream("xgroup-delconsumer")),
               version: CONSUMER_GROUPS_VERSION }
         XGROUP_DESTROY("xgroup|destroy", 4, [WRITE], Safe, "5.0.0", "Removes a consumer group.")
-            { synopsis: "key group", keys: &[second(RW_DELETE)], event: Edit(stream("xgroup-destroy")), version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key group", keys: &[key_in_second_argument(RW_DELETE)], event: EditEachKey(stream("xgroup-destroy")), version: CONSUMER_GROUPS_VERSION }
         XGROUP_SETID("xgroup|setid", -5, [WRITE], Safe, "5.0.0", "Sets the ID after which a consumer group reads.")
-            { synopsis: "key group id [ENTRIESREAD entries-read]", keys: &[second(RW_UPDATE)],
-              event: Edit(stream("xgroup-setid")), version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key group id [ENTRIESREAD entries-read]", keys: &[key_in_second_argument(RW_UPDATE)],
+              event: EditEachKey(stream("xgroup-setid")), version: CONSUMER_GROUPS_VERSION }
         XGROUP_HELP("xgroup|help", 2, [LOADING STALE], Safe, "5.0.0", "Explains the subcommands.")
             { in_scripts: NotAllowed, version: CONSUMER_GROUPS_VERSION }
     ]
     XINFO("xinfo", -2, [], Safe, "5.0.0", "Describes streams.") { version: CONSUMER_GROUPS_VERSION } [
         XINFO_CONSUMERS("xinfo|consumers", 4, [READONLY], Safe, "5.0.0", "Lists the consumers of a group.")
-            { synopsis: "key group", keys: &[second(RO_ACCESS)], tips: &[NONDETERMINISTIC], version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key group", keys: &[key_in_second_argument(RO_ACCESS)], tips: &[NONDETERMINISTIC], version: CONSUMER_GROUPS_VERSION }
         XINFO_GROUPS("xinfo|groups", 3, [READONLY], Safe, "5.0.0", "Lists the consumer groups.")
-            { synopsis: "key", keys: &[second(RO_ACCESS)], version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key", keys: &[key_in_second_argument(RO_ACCESS)], version: CONSUMER_GROUPS_VERSION }
         XINFO_STREAM("xinfo|stream", -3, [READONLY], Safe, "5.0.0", "Describes a stream.")
-            { synopsis: "key [full-block: <FULL> [COUNT count]]", keys: &[second(RO_ACCESS)], version: CONSUMER_GROUPS_VERSION }
+            { synopsis: "key [full-block: <FULL> [COUNT count]]", keys: &[key_in_second_argument(RO_ACCESS)], version: CONSUMER_GROUPS_VERSION }
         XINFO_HELP("xinfo|help", 2, [LOADING STALE], Safe, "5.0.0", "Explains the subcommands.")
             { in_scripts: NotAllowed, version: CONSUMER_GROUPS_VERSION }
     ]
@@ -69,18 +69,18 @@ family! {
         { synopsis: "key start end [COUNT count]", keys: &[first(RO_ACCESS)] }
     XREAD("xread", -4, [READONLY BLOCKING], Safe, "5.0.0", "Reads or awaits newer entries.")
         { synopsis: "[COUNT count] [BLOCK milliseconds] STREAMS <streams: key ... id ...>",
-          keys: &[keys_by_search(Search::Streams, 1, RO_ACCESS)] }
+          keys: &[key_spec_with_search(KeySearchMethod::Streams, 1, RO_ACCESS)] }
     // `XREADGROUP` writes but, as in Redis, needs only read permission on its keys.
     XREADGROUP("xreadgroup", -7, [WRITE BLOCKING], Safe, "5.0.0", "Delivers entries to a consumer, or awaits some.")
         { synopsis: "GROUP <group-block: group consumer> [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] \
-              STREAMS <streams: key ... id ...>", keys: &[keys_by_search(Search::Streams, 4, RO_ACCESS)], version: CONSUMER_GROUPS_VERSION }
+              STREAMS <streams: key ... id ...>", keys: &[key_spec_with_search(KeySearchMethod::Streams, 4, RO_ACCESS)], version: CONSUMER_GROUPS_VERSION }
     XREVRANGE("xrevrange", -4, [READONLY], Safe, "5.0.0", "XRANGE, newest first.")
         { synopsis: "key end start [COUNT count]", keys: &[first(RO_ACCESS)] }
     XSETID("xsetid", -3, [WRITE DENYOOM FAST], Safe, "5.0.0", "Sets the last ID.")
         { synopsis: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
-          keys: &[first(RW_UPDATE)], event: EditOrNoop(stream("xsetid")) }
+          keys: &[first(RW_UPDATE)], event: EditEvenIfUnchanged(stream("xsetid")) }
     XTRIM("xtrim", -4, [WRITE], Safe, "5.0.0", "Removes the oldest entries.")
         { synopsis: "key <strategy: MAXLEN | MINID> [operator] threshold [LIMIT count] \
               [condition: KEEPREF | DELREF | ACKED]", keys: &[first(RW_DELETE)],
-          event: Edit(stream("xtrim")), tips: &[NONDETERMINISTIC] }
+          event: EditEachKey(stream("xtrim")), tips: &[NONDETERMINISTIC] }
 }

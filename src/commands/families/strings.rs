@@ -5,17 +5,17 @@
 use super::prelude::*;
 
 family! {
-    String(StringCommand), Command::keyed_defaults("string", Categories::STRING);
+    String(StringCommand), Command::key_command_defaults("string", Categories::STRING);
 
     APPEND("append", 3, [WRITE DENYOOM FAST], Safe, "2.0.0",
         "Appends a string to the value of a key. Creates the key if it doesn't exist.")
-        { synopsis: "key value", keys: &[first(RW_INSERT)], event: EditOrNoop(string("append")) }
+        { synopsis: "key value", keys: &[first(RW_INSERT)], event: EditEvenIfUnchanged(string("append")) }
     DECR("decr", 2, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Decrements the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
-        { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+        { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: EditEachKey(string("incrby")) }
     DECRBY("decrby", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Decrements a number from the integer value of a key. Uses 0 as initial value if the key doesn't exist.")
-        { synopsis: "key decrement", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+        { synopsis: "key decrement", keys: &[first(RW_ACCESS_UPDATE)], event: EditEachKey(string("incrby")) }
     DELEX("delex", -2, [WRITE FAST REMOVES_KEYS], Safe, "8.4.0", "Deletes a key if its value or digest compares as asked.")
         { synopsis: "key [condition: IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]",
           keys: &[first(RW_DELETE.union(Access::VARIABLE_FLAGS))], narrower: delex_access,
@@ -34,7 +34,7 @@ family! {
         "Returns the string value of a key after setting its expiration time.")
         { synopsis: "key [expiration: EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
               unix-time-milliseconds | PERSIST]", keys: &[first(RW_ACCESS_UPDATE)],
-          key_notes: Some("RW and UPDATE because it changes the TTL"), event: ByOptions(getex_event) }
+          key_notes: Some("RW and UPDATE because it changes the TTL"), event: ChosenByArguments(getex_event) }
     GETRANGE("getrange", 4, [READONLY], Safe, "2.4.0", "Returns a substring of the string stored at a key.")
         { synopsis: "key start end", keys: &[first(RO_ACCESS)] }
     GETSET("getset", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
@@ -42,23 +42,23 @@ family! {
         { synopsis: "key value", keys: &[first(RW_ACCESS_UPDATE)], event: StoreOrDelete(string("set")) }
     INCR("incr", 2, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Increments the integer value of a key by one. Uses 0 as initial value if the key doesn't exist.")
-        { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+        { synopsis: "key", keys: &[first(RW_ACCESS_UPDATE)], event: EditEachKey(string("incrby")) }
     INCRBY("incrby", 3, [WRITE DENYOOM FAST], Safe, "1.0.0",
         "Increments the integer value of a key by a number. Uses 0 as initial value if the key doesn't exist.")
-        { synopsis: "key increment", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrby")) }
+        { synopsis: "key increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditEachKey(string("incrby")) }
     INCRBYFLOAT("incrbyfloat", 3, [WRITE DENYOOM FAST], Safe, "2.6.0",
         "Increment the floating point value of a key by a number. Uses 0 as initial value if the key doesn't exist.")
-        { synopsis: "key float-increment", keys: &[first(RW_ACCESS_UPDATE)], event: Edit(string("incrbyfloat")) }
+        { synopsis: "key float-increment", keys: &[first(RW_ACCESS_UPDATE)], event: EditEachKey(string("incrbyfloat")) }
     INCREX("increx", -2, [WRITE DENYOOM FAST], Safe, "8.8.0", "Adds to a number within bounds, and sets its expiry.")
         { synopsis: "key [by: BYFLOAT float-increment | BYINT increment] [SATURATE] [LBOUND lower-bound] [UBOUND \
               upper-bound] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] [ENX]", keys: &[first(RW_ACCESS_UPDATE)],
-          event: ByOptions(increx_event), version: ClusterVersion::FIFTH }
+          event: ChosenByArguments(increx_event), version: ClusterVersion::FIFTH }
     LCS("lcs", -3, [READONLY UNLOGGED], Safe, "7.0.0", "Finds the longest common substring.")
         { synopsis: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
           keys: &[KeySpec::range(1, 2, RO_ACCESS)] }
     MGET("mget", -2, [READONLY FAST PER_KEY], Safe, "1.0.0", "Atomically returns the string values of one or more keys.")
-        { synopsis: "key ...", keys: &[keys_from(1, RO_ACCESS)], tips: &[MULTI_SHARD] }
+        { synopsis: "key ...", keys: &[keys_from_position(1, RO_ACCESS)], tips: &[MULTI_SHARD] }
     MSET("mset", -3, [WRITE DENYOOM PER_KEY], Safe, "1.0.1",
         "Atomically creates or modifies the string values of one or more keys.")
         { synopsis: "<data: key value> ...", keys: &[key_value_pairs(OW_UPDATE)], event: StoreEach(string("set")),
@@ -66,7 +66,7 @@ family! {
     MSETEX("msetex", -4, [WRITE DENYOOM], Safe, "8.4.0", "Sets several strings with one expiry, all or none.")
         { synopsis: "numkeys <data: key value> ... [condition: NX | XX] [expiration: EX seconds | PX milliseconds | EXAT \
               unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-          keys: &[KeySpec { step: 2, ..counted_keys(1, OW_UPDATE) }], event: ByOptions(msetex_event),
+          keys: &[KeySpec { step: 2, ..counted_keys(1, OW_UPDATE) }], event: ChosenByArguments(msetex_event),
           tips: &[MULTI_SHARD, ALL_SUCCEEDED], version: ClusterVersion::FIFTH }
     MSETNX("msetnx", -3, [WRITE DENYOOM], Safe, "1.0.1",
         "Atomically modifies the string values of one or more keys only when all keys don't exist.")
@@ -79,9 +79,9 @@ family! {
         "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.")
         { synopsis: "key value [condition: NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] \
               [GET] [expiration: EX seconds | PX milliseconds | EXAT \
-              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(VARIABLE_ACCESS)],
+              unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]", keys: &[first(RW_VARIABLE_FLAGS)],
           key_notes: Some("RW and ACCESS due to the optional `GET` argument"), narrower: key_access_of_set,
-          event: ByOptions(event_of_set) }
+          event: ChosenByArguments(event_of_set) }
     SETEX("setex", 4, [WRITE DENYOOM], Safe, "2.0.0",
         "Sets the string value and expiration time of a key. Creates the key if it doesn't exist.")
         { synopsis: "key seconds value", keys: &[first(OW_UPDATE)], event: TwoEvents(string("set"), generic("expire")) }
@@ -90,7 +90,7 @@ family! {
         { synopsis: "key value", keys: &[first(OW_INSERT)], event: StoreOrDelete(string("set")) }
     SETRANGE("setrange", 4, [WRITE DENYOOM], Safe, "2.2.0",
         "Overwrites a part of a string value with another by an offset. Creates the key if it doesn't exist.")
-        { synopsis: "key offset value", keys: &[first(RW_UPDATE)], event: Edit(string("setrange")) }
+        { synopsis: "key offset value", keys: &[first(RW_UPDATE)], event: EditEachKey(string("setrange")) }
     STRLEN("strlen", 2, [READONLY FAST], Safe, "2.2.0", "Returns the length of a string value.")
         { synopsis: "key", keys: &[first(RO)] }
     SUBSTR("substr", 4, [READONLY], Safe, "1.0.0", "Returns a substring from a string value.")
@@ -113,7 +113,7 @@ fn delex_access(args: &[&[u8]]) -> Option<Access> {
     (!has_option(args, 2, COMPARE_OPTIONS)).then_some(RM_DELETE)
 }
 
-fn event_of_set(args: &[&[u8]]) -> EventRule {
+fn event_of_set(args: &[&[u8]]) -> KeyspaceEventRule {
     let mut words = args[3..].iter();
     while let Some(word) = words.next() {
         if is_one_of(word, EXPIRY_OPTIONS) {
@@ -126,22 +126,22 @@ fn event_of_set(args: &[&[u8]]) -> EventRule {
     StoreOrDelete(string("set"))
 }
 
-fn msetex_event(args: &[&[u8]]) -> EventRule {
+fn msetex_event(args: &[&[u8]]) -> KeyspaceEventRule {
     let pairs = Id::MSETEX.command().keys[0].find(args.len(), |at| args[at]).len();
     let expires = has_option(args, 2 + 2 * pairs, EXPIRY_OPTIONS);
     if expires { TwoEvents(string("set"), generic("expire")) } else { StoreEach(string("set")) }
 }
 
-fn increx_event(args: &[&[u8]]) -> EventRule {
+fn increx_event(args: &[&[u8]]) -> KeyspaceEventRule {
     let added = string(if has_option(args, 2, &["BYFLOAT"]) { "incrbyfloat" } else { "incrby" });
     let always_expires = has_option(args, 2, EXPIRY_OPTIONS) && !has_option(args, 2, &["ENX"]);
     if always_expires {
         TwoEvents(added, generic("expire"))
     } else {
-        EventRule::StoreWithTtl(added)
+        KeyspaceEventRule::StoreWithTtl(added)
     }
 }
 
-fn getex_event(args: &[&[u8]]) -> EventRule {
+fn getex_event(args: &[&[u8]]) -> KeyspaceEventRule {
     StoreOrDelete(generic(if has_option(args, 2, EXPIRY_OPTIONS) { "expire" } else { "persist" }))
 }

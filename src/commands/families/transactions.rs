@@ -3,7 +3,7 @@
 use super::prelude::*;
 
 family! {
-    Transaction(TransactionCommand), Command::defaults("transactions", Categories::TRANSACTION);
+    Transaction(TransactionCommand), Command::family_defaults("transactions", Categories::TRANSACTION);
 
     DISCARD("discard", 1, [NOSCRIPT LOADING STALE FAST ALLOW_BUSY], Safe, "2.0.0", "Discards a transaction.") {}
     EXEC("exec", 1, [NOSCRIPT LOADING STALE SKIP_SLOWLOG], Safe, "1.2.0", "Executes all commands in a transaction.") {}
@@ -14,10 +14,10 @@ family! {
     SESSION("session", -2, [], Safe, "7.2.0", "A container for the sessions of ONCE.") {} [
         SESSION_CLOSE("session|close", 4, [WRITE], Safe, "7.2.0",
             "Forgets what a session was told in the key's slot, and refuses it there from then on.")
-            { synopsis: "key session", keys: &[second(RW_DELETE)] }
+            { synopsis: "key session", keys: &[key_in_second_argument(RW_DELETE)] }
         SESSION_INFO("session|info", 4, [READONLY], Safe, "7.2.0",
             "Returns what is remembered of a session in the key's slot.")
-            { synopsis: "key session", keys: &[second(RO)] }
+            { synopsis: "key session", keys: &[key_in_second_argument(RO)] }
         SESSION_OPEN("session|open", 2, [WRITE], Safe, "7.2.0",
             "Opens a session for ONCE, which is good for 24 hours.") {}
         SESSION_HELP("session|help", 2, [LOADING STALE], Safe, "7.2.0",
@@ -27,5 +27,5 @@ family! {
         "Forgets about watched keys of a transaction.") {}
     WATCH("watch", -2, [NOSCRIPT LOADING STALE FAST ALLOW_BUSY], Safe, "2.2.0",
         "Monitors changes to keys to determine the execution of a transaction.")
-        { synopsis: "key ...", keys: &[keys_from(1, RO)] }
+        { synopsis: "key ...", keys: &[keys_from_position(1, RO)] }
 }

@@ -6,7 +6,7 @@ use sunstar_base::Time;
 use crate::specification::ExpectedResult;
 use crate::{
     Answer, CheckReport, HistoryParams, Outcome, Record, RecordsByKey, Status, check,
-    check_appends, check_counters, check_order, check_replay, check_search, generate,
+    check_appends, check_counters, check_order, check_replay, generate, search_for_linearization,
 };
 
 const SEARCH_STEPS: u64 = 200_000;
@@ -47,7 +47,7 @@ fn run_checks(records: &[Record]) -> [CheckReport; 5] {
     [
         check_order(&keys),
         check_replay(&keys),
-        check_search(&keys, SEARCH_STEPS),
+        search_for_linearization(&keys, SEARCH_STEPS),
         check_appends(&keys),
         check_counters(&keys),
     ]
@@ -66,8 +66,8 @@ fn changed_answers_are_found_and_the_checks_agree() {
         }
         changed += 1;
         let keys = RecordsByKey::from_records(&records);
-        let [order, replay, search] =
-            [check_order(&keys), check_replay(&keys), check_search(&keys, SEARCH_STEPS)];
+        let (order, replay) = (check_order(&keys), check_replay(&keys));
+        let search = search_for_linearization(&keys, SEARCH_STEPS);
         if replay.undecided_answers > 0 || !search.unfinished_keys.is_empty() {
             undecided.push(seed);
             continue;
@@ -100,7 +100,7 @@ fn replay_and_search_agree_on_sequential_histories() {
             record.completed = Time(turn * 10 + 5);
         }
         let keys = RecordsByKey::from_records(&records);
-        let (replay, search) = (check_replay(&keys), check_search(&keys, SEARCH_STEPS));
+        let (replay, search) = (check_replay(&keys), search_for_linearization(&keys, SEARCH_STEPS));
         assert_eq!(replay.is_clean(), search.is_clean(), "seed {seed}: {replay}\n{search}");
         found += u32::from(!search.is_clean());
     }
@@ -163,10 +163,11 @@ fn checks_agree_with_brute_force() {
         let keys = RecordsByKey::from_records(&records);
         let (mut any_order, mut placed_order) = (true, true);
         for (_, records) in keys.iter() {
-            any_order &= BruteForce { records, checks_log_order: false }.has_valid_order();
-            placed_order &= BruteForce { records, checks_log_order: true }.has_valid_order();
+            let search = |checks_log_order| BruteForceOrderSearch { records, checks_log_order };
+            any_order &= search(false).has_valid_order();
+            placed_order &= search(true).has_valid_order();
         }
-        let (replay, search) = (check_replay(&keys), check_search(&keys, SEARCH_STEPS));
+        let (replay, search) = (check_replay(&keys), search_for_linearization(&keys, SEARCH_STEPS));
         assert_eq!(search.is_clean(), any_order, "seed {seed}: {search}\n{}", render(&records));
         if check_order(&keys).is_clean() {
             let text = || format!("seed {seed}: {replay}\n{}", render(&records));
@@ -179,13 +180,13 @@ fn checks_agree_with_brute_force() {
     assert!(right > 1_000 && wrong > 1_000 && misplaced > 50, "{right} {wrong} {misplaced}");
 }
 
-/// A brute-force search over the orders of one key's records that respect real time, and optionally log positions.
-struct BruteForce<'a> {
+/// Tries every order of one key's commands that agrees with real time and, optionally, with their log positions.
+struct BruteForceOrderSearch<'a> {
     records: &'a [&'a Record],
     checks_log_order: bool,
 }
 
-impl BruteForce<'_> {
+impl BruteForceOrderSearch<'_> {
     fn has_valid_order(&self) -> bool {
         self.can_linearize_rest(&mut Vec::new(), None)
     }
@@ -220,7 +221,8 @@ impl BruteForce<'_> {
         })
     }
 
-    /// Whether record `at` is next in log order, with no write of unknown outcome between adjacent log positions.
+    /// Whether record `at` may run next: it has the lowest log position left, and no write of unknown outcome would end
+    /// up between two commands that are adjacent in the log.
     fn respects_log_order(&self, done: &[usize], left: &[usize], at: usize) -> bool {
         let rank = |at: usize| {
             let record = self.records[at];

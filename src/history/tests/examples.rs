@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use sunstar_base::{Sequence, SessionId};
 
 use super::notation::parse_history;
-use crate::{CheckReport, RecordsByKey, check, check_search};
+use crate::{CheckReport, RecordsByKey, check, search_for_linearization};
 
 fn failing_checks(text: &str) -> Vec<&'static str> {
     let findings = check(&parse_history(text));
@@ -167,7 +167,7 @@ fn writes_against_the_order_of_time_are_wrong() {
         3 4..5 get k -> ok b;a; @2
     ";
     assert_rejected_by(reversed, &["order", "search", "appends"]);
-    // The reversed order is also detected across different keys of a group.
+    // A log order that contradicts real time is also detected if the writes are to different keys of one group.
     let history = "
         1 0..1 put k a -> ok @2.0
         2 2..3 put l b -> ok @1.0
@@ -215,7 +215,7 @@ fn an_unknown_write_may_run_early_late_or_never() {
 }
 
 #[test]
-fn an_unknown_write_happens_once() {
+fn a_write_of_unknown_outcome_takes_effect_at_most_once() {
     let history = "
         2 0..9 append k a; -> unknown
         3 4..5 get k -> ok a; @1
@@ -338,7 +338,7 @@ fn unobserved_unknown_writes_are_not_searched() {
     }
     let search = |answer: &str| {
         let records = parse_history(&format!("{text} 99 2..3 get k -> {answer} @70"));
-        let finding = check_search(&RecordsByKey::from_records(&records), 200_000);
+        let finding = search_for_linearization(&RecordsByKey::from_records(&records), 200_000);
         assert!(finding.unfinished_keys.is_empty(), "{finding}");
         finding.is_clean()
     };
@@ -378,7 +378,7 @@ fn a_search_that_gives_up_has_failed() {
     ";
     let records = parse_history(history);
     let keys = RecordsByKey::from_records(&records);
-    let finding = check_search(&keys, 1);
+    let finding = search_for_linearization(&keys, 1);
     assert!(!finding.is_clean() && finding.contradictions.is_empty());
     assert_eq!(finding.unfinished_keys, [b"k".to_vec()]);
 }

@@ -20,16 +20,16 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 pub struct BaselineRing {
     ring: IoUring,
     connections: Vec<Connection>,
-    /// One page with the ring of provided buffers, then the buffers. Accessed through pointers only, since
-    /// the kernel writes to it.
+    /// The memory for `io_uring`'s receive buffers: one page for the ring that lists them, then the buffers. Accessed
+    /// only through raw pointers, since the kernel writes to it.
     buffer_pool: Vec<Page>,
     /// The wrapping count of receive buffers provided to the kernel.
-    buffer_pool_tail: u16,
+    provided_buffer_count: u16,
     /// The log's file and its length.
     log: Option<(File, u64)>,
     log_offset: u64,
     /// The buffers of the log writes in flight. Write number `n` uses entry `n % WRITES_MAX`.
-    write_slots: [WriteSlot; Self::WRITES_MAX],
+    in_flight_write_buffers: [DiskWriteBuffer; Self::WRITES_MAX],
     /// The number of operations whose final completion has not been consumed.
     pending_operations: usize,
     counts: RingCounters,
@@ -48,7 +48,7 @@ pub struct SocketBuffers {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RingCounters {
     /// Calls of [`BaselineRing::poll`].
-    pub turns: u64,
+    pub poll_count: u64,
     /// Calls of `io_uring_enter`.
     pub system_calls: u64,
     /// The number of log writes started.
@@ -72,7 +72,7 @@ struct Connection {
 }
 
 #[derive(Default)]
-struct WriteSlot {
+struct DiskWriteBuffer {
     pages: Vec<Page>,
     /// The write has completed, but is not yet counted as durable.
     completed: bool,
@@ -104,10 +104,10 @@ impl BaselineRing {
                 .build(QUEUE_SIZE)?,
             connections: sockets.into_iter().map(connection).collect(),
             buffer_pool: vec![Page([0; PAGE_BYTES]); 1 + usize::from(BUFFER_COUNT) * BUFFER_PAGES],
-            buffer_pool_tail: 0,
+            provided_buffer_count: 0,
             log,
             log_offset: 0,
-            write_slots: Default::default(),
+            in_flight_write_buffers: Default::default(),
             pending_operations: 0,
             counts: RingCounters::default(),
         };
@@ -141,14 +141,14 @@ impl BaselineRing {
         assert_eq!(mailboxes.len(), self.connections.len(), "one mailbox per socket");
         for (number, mailbox) in mailboxes.iter_mut().enumerate() {
             self.arm_receive(number)?;
-            // Wait for one more completion per send, because sends usually complete immediately.
+            // A send usually completes at once and would end the wait early, so wait for one extra completion.
             events += usize::from(self.maybe_send(number, &mut mailbox.unsent)?);
         }
         if let Some(record) = record {
             self.write(record)?;
         }
         self.enter(events, timeout)?;
-        self.counts.turns += 1;
+        self.counts.poll_count += 1;
         let mut open = true;
         while let Some(completion) = self.take_completion() {
             let number = usize::try_from(completion.user_data() / OP_KINDS).expect("was a usize");
@@ -188,7 +188,7 @@ impl BaselineRing {
         assert!(self.counts.can_write(), "the kernel still reads the slot: {:?}", self.counts);
         let (file, file_length) = self.log.as_ref().expect("a record needs a log");
         let slot = self.counts.writes_started % Self::WRITES_MAX;
-        let pages = &mut self.write_slots[slot].pages;
+        let pages = &mut self.in_flight_write_buffers[slot].pages;
         pages.resize_with(record.len().div_ceil(PAGE_BYTES), || Page([0; PAGE_BYTES]));
         for (Page(page), bytes) in pages.iter_mut().zip(record.chunks(PAGE_BYTES)) {
             page[..bytes.len()].copy_from_slice(bytes);
@@ -271,13 +271,12 @@ impl BaselineRing {
 
     fn complete_write(&mut self, slot: usize, result: i32) -> io::Result<()> {
         let length = usize::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result))?;
-        if length != self.write_slots[slot].pages.len() * PAGE_BYTES {
+        let buffers = &mut self.in_flight_write_buffers;
+        if length != buffers[slot].pages.len() * PAGE_BYTES {
             return Err(io::Error::other("a short write to the log"));
         }
-        self.write_slots[slot].completed = true;
-        while mem::take(
-            &mut self.write_slots[self.counts.writes_durable % Self::WRITES_MAX].completed,
-        ) {
+        buffers[slot].completed = true;
+        while mem::take(&mut buffers[self.counts.writes_durable % Self::WRITES_MAX].completed) {
             self.counts.writes_durable += 1;
         }
         Ok(())
@@ -290,14 +289,15 @@ impl BaselineRing {
         let entries = self.buffer_pool.as_mut_ptr().cast::<BufRingEntry>();
         // SAFETY: the entry lies in the first page. With `DEFER_TASKRUN` the kernel reads that page only while
         // this thread is in `enter`.
-        let entry = unsafe { &mut *entries.add(usize::from(self.buffer_pool_tail % BUFFER_COUNT)) };
+        let entry =
+            unsafe { &mut *entries.add(usize::from(self.provided_buffer_count % BUFFER_COUNT)) };
         entry.set_addr(address);
         entry.set_len(u32::try_from(BUFFER_PAGES * PAGE_BYTES).expect("a few pages"));
         entry.set_bid(buffer);
-        self.buffer_pool_tail = self.buffer_pool_tail.wrapping_add(1);
+        self.provided_buffer_count = self.provided_buffer_count.wrapping_add(1);
         // SAFETY: the tail is an aligned field of the first entry, and only this thread writes it.
         let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(entries).cast_mut()) };
-        tail.store(self.buffer_pool_tail, Ordering::Release);
+        tail.store(self.provided_buffer_count, Ordering::Release);
     }
 
     fn buffer(&mut self, buffer: u16) -> *mut u8 {
@@ -318,7 +318,7 @@ impl Drop for BaselineRing {
                 // Leak the buffers, because the kernel may still use them.
                 mem::forget(mem::take(&mut self.connections));
                 mem::forget(mem::take(&mut self.buffer_pool));
-                mem::forget(mem::take(&mut self.write_slots));
+                mem::forget(mem::take(&mut self.in_flight_write_buffers));
                 return;
             }
         }

@@ -79,7 +79,7 @@ pub enum DataDirError {
          stay as they were at the first start)",
         path.display()
     )]
-    OtherCluster {
+    BelongsToOtherCluster {
         /// The data directory.
         path: PathBuf,
         /// The cluster that the data belongs to.
@@ -92,7 +92,7 @@ pub enum DataDirError {
         "the data directory `{}` belongs to node {found}, not to {expected}: check --data-dir and \
          --node-id", path.display()
     )]
-    OtherNode {
+    BelongsToOtherNode {
         /// The data directory.
         path: PathBuf,
         /// The node that the data belongs to.
@@ -138,7 +138,7 @@ pub enum DataDirError {
          again keep the directory aside, start it without and with --join HOST:PORT, the administration \
          address of another node, and let it in with `sunstar ctl member replace {node}`", path.display()
     )]
-    Removed {
+    NodeRemoved {
         /// The data directory.
         path: PathBuf,
         /// The ID of the removed node.
@@ -275,7 +275,7 @@ pub(crate) enum LoadError {
     #[error("core {core}: {source}")]
     RecoverFiles { core: CoreId, source: RecoverFilesError },
     #[error("core {core}: {source}")]
-    Recover { core: CoreId, directory: PathBuf, source: RecoverError },
+    RecoverCore { core: CoreId, directory: PathBuf, source: RecoverError },
 }
 
 /// Wraps an I/O error with the `action` and `path` that were attempted.

@@ -14,7 +14,7 @@ use sunstar_wal::{BLOCK, Superblock};
 use super::error::{DataDirError, io_error};
 use super::files::{create_directory, read_if_exists, replace_file, sync_directory};
 use super::layout::{DirLayout, has_log_data};
-use super::rival::check_no_rival;
+use super::rival::check_no_rival_cluster;
 use crate::config::NodeConfig;
 
 /// An open, locked, formatted data directory.
@@ -23,7 +23,7 @@ pub(crate) struct DataDir {
     /// The lock file. Dropping it unlocks the directory.
     _lock: File,
     path: PathBuf,
-    /// The superblock as stored on disk. Only `switch_superblock` changes it.
+    /// The superblock as stored on disk. Only `commit_new_superblock` changes it.
     superblock: Superblock,
     pub(crate) newly_formatted: bool,
 }
@@ -66,7 +66,7 @@ impl LockedDir {
         // The node relies on them from now on, so they must be durable.
         sync_directory(&path)?;
         let data_dir = DataDir { _lock: self.lock, path, superblock, newly_formatted };
-        data_dir.discard_other_layouts()?;
+        data_dir.remove_other_layouts()?;
         Ok(data_dir)
     }
 }
@@ -122,7 +122,7 @@ impl DataDir {
         if config.data_dir.join(LOCK_FILE).exists() {
             lock(&config.data_dir)?;
         }
-        check_no_rival(&config.data_dir)?;
+        check_no_rival_cluster(&config.data_dir)?;
         read_superblock(config).map(drop)
     }
 
@@ -153,7 +153,10 @@ impl DataDir {
     ///
     /// # Errors
     /// If the file system fails; either layout may then be active at the next start.
-    pub(crate) fn switch_superblock(&mut self, superblock: Superblock) -> Result<(), DataDirError> {
+    pub(crate) fn commit_new_superblock(
+        &mut self,
+        superblock: Superblock,
+    ) -> Result<(), DataDirError> {
         let sequence = self.superblock.sequence;
         self.superblock = write_superblock(&self.path, Superblock { sequence, ..superblock })?;
         Ok(())
@@ -163,7 +166,7 @@ impl DataDir {
     ///
     /// # Errors
     /// If the superblock's layout is incomplete, or the file system fails.
-    pub(crate) fn discard_other_layouts(&self) -> Result<(), DataDirError> {
+    pub(crate) fn remove_other_layouts(&self) -> Result<(), DataDirError> {
         let layout = self.layout();
         layout.check_core_dirs(self.core_count())?;
         layout.remove_other_layouts()
@@ -210,7 +213,7 @@ fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDi
     let path = || config.data_dir.clone();
     if found.node != config.node {
         let (found, expected) = (found.node, config.node);
-        return Err(DataDirError::OtherNode { path: path(), found, expected });
+        return Err(DataDirError::BelongsToOtherNode { path: path(), found, expected });
     }
     match (found.initial_group_count, config.initial_groups) {
         (found, expected) if found == expected => {}
@@ -223,7 +226,7 @@ fn verify_identity(config: &NodeConfig, found: &Superblock) -> Result<(), DataDi
     }
     let (ClusterId(found), ClusterId(expected)) = (found.cluster, config.cluster);
     if found != expected {
-        return Err(DataDirError::OtherCluster { path: path(), found, expected });
+        return Err(DataDirError::BelongsToOtherCluster { path: path(), found, expected });
     }
     Ok(())
 }
@@ -242,9 +245,9 @@ fn format_data_dir(config: &NodeConfig) -> Result<Superblock, DataDirError> {
         core_count: config.core_count(),
         initial_group_count: config.initial_groups,
         segment_bytes: config.segment_bytes,
-        generation: layout.number(),
-        log_seed: random_nonzero()?,
-        core_mapping: Superblock::CORE_MAPPING,
+        generation: layout.generation(),
+        segment_salt_seed: random_nonzero()?,
+        core_mapping: Superblock::CORE_MAPPING_VERSION,
     };
     write_superblock(&config.data_dir, superblock)
 }

@@ -22,33 +22,33 @@ use super::files::sync_directory;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DirLayout {
     data_dir: PathBuf,
-    number: u32,
+    generation: u32,
 }
 
 impl DirLayout {
-    pub(crate) fn new(data_dir: &Path, number: u32) -> Self {
-        Self { data_dir: data_dir.into(), number }
+    pub(crate) fn new(data_dir: &Path, generation: u32) -> Self {
+        Self { data_dir: data_dir.into(), generation }
     }
 
-    pub(crate) fn number(&self) -> u32 {
-        self.number
+    pub(crate) fn generation(&self) -> u32 {
+        self.generation
     }
 
     /// Returns the next generation of core directories, used when the core count or segment size changes.
     pub(crate) fn next_generation(&self) -> Self {
-        Self { data_dir: self.data_dir.clone(), number: self.number + 1 }
+        Self { data_dir: self.data_dir.clone(), generation: self.generation + 1 }
     }
 
     /// The directory that holds the cores' directories.
     pub(crate) fn root(&self) -> PathBuf {
-        match self.number {
+        match self.generation {
             0 => self.data_dir.clone(),
-            number => self.data_dir.join(format!("{LAYOUT_PREFIX}{number}")),
+            number => self.data_dir.join(format!("{LAYOUT_DIR_PREFIX}{number}")),
         }
     }
 
     pub(crate) fn core_dir(&self, core: u16) -> PathBuf {
-        self.root().join(format!("{CORE_PREFIX}{core}"))
+        self.root().join(format!("{CORE_DIR_PREFIX}{core}"))
     }
 
     /// Checks that the directories of `cores` cores exist.
@@ -94,7 +94,7 @@ impl DirLayout {
             let is_obsolete = dir_kind(path) == Some(DirKind::Obsolete);
             let first_name = if is_obsolete { path.with_extension("") } else { path.clone() };
             match dir_kind(&first_name) {
-                Some(DirKind::Core) => self.number > 0,
+                Some(DirKind::Core) => self.generation > 0,
                 Some(DirKind::Layout) => first_name != ours,
                 Some(DirKind::Obsolete) | None => false,
             }
@@ -140,7 +140,7 @@ fn dir_kind(path: &Path) -> Option<DirKind> {
     let (name, is_old) = name.strip_suffix(".old").map_or((name, false), |stem| (stem, true));
     let is_numbered =
         |prefix: &str| name.strip_prefix(prefix).is_some_and(|it| it.parse::<u32>().is_ok());
-    let kind = match (is_numbered(CORE_PREFIX), is_numbered(LAYOUT_PREFIX)) {
+    let kind = match (is_numbered(CORE_DIR_PREFIX), is_numbered(LAYOUT_DIR_PREFIX)) {
         (true, _) => DirKind::Core,
         (_, true) => DirKind::Layout,
         _ => return None,
@@ -156,8 +156,8 @@ fn list_subdirs(path: &Path) -> Result<Vec<PathBuf>, DataDirError> {
     Ok(paths)
 }
 
-const CORE_PREFIX: &str = "core-";
-const LAYOUT_PREFIX: &str = "layout-";
+const CORE_DIR_PREFIX: &str = "core-";
+const LAYOUT_DIR_PREFIX: &str = "layout-";
 const OBSOLETE_DIR_EXTENSION: &str = "old";
 
 #[cfg(test)]
@@ -172,7 +172,7 @@ mod tests {
         directory
     }
 
-    fn remaining_dirs(directory: &Path) -> Vec<String> {
+    fn subdirectory_names(directory: &Path) -> Vec<String> {
         let name = |path: PathBuf| path.file_name().unwrap().to_str().unwrap().to_owned();
         list_subdirs(directory).expect("listed").into_iter().map(name).collect()
     }
@@ -189,7 +189,7 @@ mod tests {
         ] {
             let directory = create_dirs(&ALL_DIRS);
             DirLayout::new(directory.path(), number).remove_other_layouts().expect("removed");
-            assert_eq!(remaining_dirs(directory.path()), expected);
+            assert_eq!(subdirectory_names(directory.path()), expected);
         }
     }
 

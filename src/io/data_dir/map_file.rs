@@ -6,9 +6,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sunstar_base::{ClusterId, GroupId};
 use sunstar_placement::ShardMap;
-use sunstar_reactor::MapWrite;
+use sunstar_reactor::ShardMapWrite;
 use sunstar_reactor::map_bytes::{decode_map, encode_map};
-use sunstar_wal::MapFile;
+use sunstar_wal::ShardMapFile;
 
 use super::error::{DataDirError, StoredMapError};
 use super::files::{read_if_exists, replace_file};
@@ -28,7 +28,7 @@ impl StoredMap {
     /// Encodes the map as it is stored, and as it is sent to nodes that join.
     pub fn encode(&self) -> Vec<u8> {
         let bytes = encode_map(&self.map);
-        MapFile { cluster: self.cluster, epoch: self.map.epoch, map: bytes }.encode()
+        ShardMapFile { cluster: self.cluster, epoch: self.map.epoch, map: bytes }.encode()
     }
 
     /// Decodes a map file written by `encode`.
@@ -36,7 +36,7 @@ impl StoredMap {
     /// # Errors
     /// If the bytes are truncated or corrupt.
     pub fn decode(bytes: &[u8]) -> Result<Self, StoredMapError> {
-        let MapFile { cluster, epoch, map } = MapFile::decode(bytes)?;
+        let ShardMapFile { cluster, epoch, map } = ShardMapFile::decode(bytes)?;
         let map = decode_map(&map)?;
         if map.epoch != epoch {
             return Err(StoredMapError::EpochMismatch { said: epoch, found: map.epoch });
@@ -107,9 +107,9 @@ pub(crate) fn newer_map(stored: Option<ShardMap>, given: &ShardMap) -> ShardMap 
 pub(crate) fn write_map(
     data_dir: &Path,
     cluster: ClusterId,
-    write: &MapWrite,
+    write: &ShardMapWrite,
 ) -> Result<(), DataDirError> {
-    let file = MapFile { cluster, epoch: write.epoch, map: write.bytes.clone() };
+    let file = ShardMapFile { cluster, epoch: write.epoch, map: write.bytes.clone() };
     replace_file(data_dir, FILE_NAME, &file.encode())
 }
 
@@ -152,7 +152,7 @@ mod tests {
             assert!(refused().contains("aside"), "{}", refused());
         }
         let second = test_map(2);
-        let wrong_epoch = MapFile { cluster: OWN_CLUSTER, epoch: 3, map: encode_map(&second) };
+        let wrong_epoch = ShardMapFile { cluster: OWN_CLUSTER, epoch: 3, map: encode_map(&second) };
         let error = StoredMap::decode(&wrong_epoch.encode()).expect_err("two epochs");
         assert_eq!(error, StoredMapError::EpochMismatch { said: 3, found: 2 });
     }

@@ -40,6 +40,6 @@ pub(super) use peers_file::PeersFile;
 pub(super) use progress::RecoveryProgress;
 pub(super) use recover::{RecoveredFiles, recover_core_files};
 pub(super) use rehoming::migrate_layout;
-pub(super) use rival::{check_no_rival, record_rival};
-pub(super) use skip_file::merge_stored_skips;
+pub(super) use rival::{check_no_rival_cluster, record_rival_cluster};
+pub(super) use skip_file::persist_skipped_commands;
 pub(super) use users_file::{read_users, write_users};

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use sunstar_peering::{Incarnations, Storage};
+use sunstar_peering::{IncarnationStorage, PeerIncarnationTable};
 
 use super::error::{DataDirError, io_error};
 use super::files::{read_if_exists, replace_without_dir_sync, sync_directory};
@@ -15,15 +15,15 @@ const FILE_NAME: &str = "peers";
 pub(crate) struct PeersFile<'a>(pub(crate) &'a Path);
 
 impl PeersFile<'_> {
-    pub(crate) fn read(&self) -> Result<Incarnations, DataDirError> {
+    pub(crate) fn read(&self) -> Result<PeerIncarnationTable, DataDirError> {
         let path = self.0.join(FILE_NAME);
         let text = read_if_exists(&path, fs::read_to_string)?.unwrap_or_default();
-        Incarnations::parse(&text)
+        PeerIncarnationTable::parse(&text)
             .ok_or_else(|| io_error("make sense of", &path)(io::ErrorKind::InvalidData.into()))
     }
 }
 
-impl Storage for PeersFile<'_> {
+impl IncarnationStorage for PeersFile<'_> {
     fn store(&mut self, text: &str) -> bool {
         let written = match replace_without_dir_sync(self.0, FILE_NAME, text.as_bytes()) {
             // A full disk is harmless before the rename, because the old file is unchanged.

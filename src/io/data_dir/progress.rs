@@ -26,12 +26,12 @@ pub(crate) struct RecoveryProgress {
 #[derive(Debug, Default)]
 struct CoreReplay {
     total_entries: AtomicU64,
-    entries_left: AtomicU64,
+    entries_to_replay: AtomicU64,
     blocks_commands: AtomicBool,
 }
 
 /// The share of recovery progress attributed to reading the disk. The rest is for applying the log.
-const READ_PHASE_PERCENT: u64 = 20;
+const DISK_READ_PROGRESS_PERCENT: u64 = 20;
 
 impl RecoveryProgress {
     pub(crate) fn new(core_count: usize) -> Self {
@@ -64,13 +64,13 @@ impl RecoveryProgress {
     pub(crate) fn record_replay(&self, core: CoreId, replay: ReplayProgress) {
         let known = &self.replay_by_core[usize::from(core.0)];
         known.total_entries.store(replay.entries, Ordering::SeqCst);
-        known.entries_left.store(replay.rest, Ordering::SeqCst);
+        known.entries_to_replay.store(replay.unapplied, Ordering::SeqCst);
         known.blocks_commands.store(replay.blocks_commands, Ordering::SeqCst);
     }
 
-    /// Entries that the loaded cores have not applied.
-    pub(crate) fn entries_left(&self) -> u64 {
-        self.replay_by_core.iter().map(|core| core.entries_left.load(Ordering::SeqCst)).sum()
+    /// Returns how many log entries remain to be replayed on the cores that have finished reading their files.
+    pub(crate) fn entries_to_replay(&self) -> u64 {
+        self.replay_by_core.iter().map(|core| core.entries_to_replay.load(Ordering::SeqCst)).sum()
     }
 
     fn total_entries(&self) -> u64 {
@@ -91,12 +91,12 @@ impl RecoveryProgress {
     pub(crate) fn percent_done(&self) -> u8 {
         let share = |percent: u64, done: u64, all: u64| percent * done.min(all) / all.max(1);
         let percent = if self.is_loaded() {
-            let rest = 100 - READ_PHASE_PERCENT;
-            100 - share(rest, self.entries_left(), self.total_entries())
+            let rest = 100 - DISK_READ_PROGRESS_PERCENT;
+            100 - share(rest, self.entries_to_replay(), self.total_entries())
         } else {
             let [done, all] =
                 [&self.done_bytes, &self.total_bytes].map(|it| it.load(Ordering::Relaxed));
-            share(READ_PHASE_PERCENT, done, all)
+            share(DISK_READ_PROGRESS_PERCENT, done, all)
         };
         u8::try_from(percent).expect("at most 100")
     }
@@ -126,7 +126,7 @@ impl RecoveryProgress {
             core_count: self.core_count,
             loaded_cores: self.loaded_cores.load(Ordering::Relaxed),
             total_entries: self.total_entries(),
-            entries_left: self.entries_left(),
+            entries_to_replay: self.entries_to_replay(),
             initializing_cores: self.initializing_cores.load(Ordering::Relaxed),
             total_bytes: self.total_bytes.load(Ordering::Relaxed),
             done_bytes: self.done_bytes.load(Ordering::Relaxed),
@@ -140,7 +140,7 @@ pub(crate) struct ProgressReport {
     core_count: usize,
     loaded_cores: usize,
     total_entries: u64,
-    entries_left: u64,
+    entries_to_replay: u64,
     initializing_cores: usize,
     total_bytes: u64,
     done_bytes: u64,
@@ -178,9 +178,9 @@ impl fmt::Display for ProgressReport {
                 "the disk makes the first segment of the log of {beginning} of {cores} cores"
             );
         }
-        if self.loaded_cores == self.core_count && self.entries_left > 0 {
+        if self.loaded_cores == self.core_count && self.entries_to_replay > 0 {
             let (applied, entries) =
-                (self.total_entries.saturating_sub(self.entries_left), self.total_entries);
+                (self.total_entries.saturating_sub(self.entries_to_replay), self.total_entries);
             return write!(f, "applied {applied} of {entries} log entries");
         }
         let (done, expected) = (self.done_bytes / MB, self.total_bytes / MB);
@@ -223,14 +223,14 @@ mod tests {
         assert_eq!(text(2), "recovering: 1 of 4 cores, 512 of 2048 MB, 256 MB/s, 6 s left");
         progress.add_done_bytes(1_536 * MB);
         let mut replay = ReplayProgress::default();
-        (replay.entries, replay.rest) = (80, 60);
+        (replay.entries, replay.unapplied) = (80, 60);
         progress.record_replay(CoreId(3), replay);
         (0..3).for_each(|_| progress.mark_core_loaded());
         assert_eq!(text(7), "recovering: applied 20 of 80 log entries");
         assert!(progress.is_loaded() && progress.percent_done() == 40);
         assert!(!progress.mark_core_recovered() && !progress.mark_core_recovered());
         assert!(!progress.is_recovered());
-        replay.rest = 0;
+        replay.unapplied = 0;
         progress.record_replay(CoreId(3), replay);
         assert!(progress.mark_core_recovered() && progress.is_recovered());
         assert_eq!(text(8), "recovering: 4 of 4 cores, 2048 of 2048 MB, 256 MB/s, 0 s left");

@@ -21,7 +21,7 @@ const QUEUED_CHUNKS_MAX: usize = 0;
 const DISK_READ_BYTES: usize = 4 << 20;
 
 /// A sequence of files that a background thread prefetches in chunks.
-pub(super) struct ReadAhead {
+pub(super) struct FilePrefetcher {
     chunks: Receiver<io::Result<Chunk>>,
     wait_time: Micros,
     clock: Clock,
@@ -32,10 +32,10 @@ pub(super) struct Chunk {
     memory: BlockMemory,
     length: usize,
     pub(super) is_last: bool,
-    buffer_recycler: Sender<BlockMemory>,
+    free_buffer_sender: Sender<BlockMemory>,
 }
 
-impl ReadAhead {
+impl FilePrefetcher {
     /// Starts reading `files` in order, in chunks of at most `bytes_max`. An empty file yields one chunk. With
     /// `durably`, each file is synced first, so that the returned data is durable.
     ///
@@ -46,14 +46,15 @@ impl ReadAhead {
     /// If `bytes_max` is zero or not a multiple of the block size.
     pub(super) fn start(files: Vec<PathBuf>, bytes_max: usize, durably: bool) -> io::Result<Self> {
         assert!(bytes_max > 0 && bytes_max.is_multiple_of(BLOCK), "{bytes_max}");
-        let (filled_chunks, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
-        let (buffer_recycler, free_buffers) = mpsc::channel();
+        let (filled_chunk_sender, chunks) = mpsc::sync_channel(QUEUED_CHUNKS_MAX);
+        let (free_buffer_sender, free_buffers) = mpsc::channel();
         threads::spawn("read-ahead", move || {
-            let reader = ChunkReader { bytes_max, filled_chunks, free_buffers, buffer_recycler };
+            let reader =
+                ChunkReader { bytes_max, filled_chunk_sender, free_buffers, free_buffer_sender };
             let read = files.iter().try_for_each(|path| reader.read(path, durably));
             if let Err(StopReason::Failed(error)) = read {
                 // The receiver has been dropped if recovery was aborted.
-                let _ = reader.filled_chunks.send(Err(error));
+                let _ = reader.filled_chunk_sender.send(Err(error));
             }
         })?;
         Ok(Self { chunks, wait_time: Micros(0), clock: Clock::start() })
@@ -66,7 +67,7 @@ impl ReadAhead {
     ///
     /// # Panics
     /// If called after the last chunk or after an error.
-    pub(super) fn next(&mut self) -> io::Result<Chunk> {
+    pub(super) fn next_chunk(&mut self) -> io::Result<Chunk> {
         let started_at = self.clock.now();
         let content = self.chunks.recv().expect("only as many are asked for as were named");
         self.wait_time.0 += self.clock.now().since(started_at).0;
@@ -89,17 +90,17 @@ impl Deref for Chunk {
 impl Drop for Chunk {
     fn drop(&mut self) {
         // The send fails if the reading thread has already finished.
-        let _ = self.buffer_recycler.send(std::mem::take(&mut self.memory));
+        let _ = self.free_buffer_sender.send(std::mem::take(&mut self.memory));
     }
 }
 
-/// The background half of a `ReadAhead`, which reads files into buffers and sends them to the consumer.
+/// The background half of a `FilePrefetcher`, which reads files into buffers and sends them to the consumer.
 struct ChunkReader {
     /// The maximum chunk size in bytes; a multiple of the block size.
     bytes_max: usize,
-    filled_chunks: SyncSender<io::Result<Chunk>>,
+    filled_chunk_sender: SyncSender<io::Result<Chunk>>,
     free_buffers: Receiver<BlockMemory>,
-    buffer_recycler: Sender<BlockMemory>,
+    free_buffer_sender: Sender<BlockMemory>,
 }
 
 enum StopReason {
@@ -131,9 +132,9 @@ impl ChunkReader {
             memory.ensure_len(whole);
             read_exact_aligned(&mut memory[..whole], &mut file, length)?;
             remaining -= length;
-            let buffer_recycler = self.buffer_recycler.clone();
-            let content = Chunk { memory, length, is_last: remaining == 0, buffer_recycler };
-            self.filled_chunks.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
+            let free_buffer_sender = self.free_buffer_sender.clone();
+            let content = Chunk { memory, length, is_last: remaining == 0, free_buffer_sender };
+            self.filled_chunk_sender.send(Ok(content)).map_err(|_| StopReason::ConsumerDropped)?;
             if remaining == 0 {
                 return Ok(());
             }
@@ -173,11 +174,12 @@ mod tests {
             std::fs::write(path, content(length)).expect("written");
         }
         for bytes_max in [BLOCK, 2 * BLOCK, 2 * DISK_READ_BYTES] {
-            let mut files = ReadAhead::start(paths.clone(), bytes_max, true).expect("a thread");
+            let mut files =
+                FilePrefetcher::start(paths.clone(), bytes_max, true).expect("a thread");
             for &length in &lengths {
                 let (mut found, mut last) = (Vec::new(), false);
                 while !last {
-                    let chunk = files.next().expect("it is there");
+                    let chunk = files.next_chunk().expect("it is there");
                     found.extend_from_slice(&chunk);
                     last = chunk.is_last;
                     assert!(last || chunk.len() == bytes_max, "{} bytes", chunk.len());
@@ -193,9 +195,9 @@ mod tests {
         let existing = directory.path().join("there");
         std::fs::write(&existing, b"something").expect("written");
         let files = vec![existing, directory.path().join("missing")];
-        let mut files = ReadAhead::start(files, BLOCK, false).expect("a thread");
-        assert_eq!(&files.next().expect("it is there")[..], b"something");
-        let missing = files.next().map(|_| ());
+        let mut files = FilePrefetcher::start(files, BLOCK, false).expect("a thread");
+        assert_eq!(&files.next_chunk().expect("it is there")[..], b"something");
+        let missing = files.next_chunk().map(|_| ());
         assert_eq!(missing.expect_err("it is not").kind(), io::ErrorKind::NotFound);
     }
 }

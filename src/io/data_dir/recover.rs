@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 use sunstar_base::collections::{ColdSort, VecMap, VecSet};
 use sunstar_base::{CoreId, GroupId, Index, Micros};
-use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader, payload_budget};
+use sunstar_reactor::{RecoverError, Recovered, SnapshotLoader, payload_memory_budget};
 use sunstar_wal::{
     self as wal, BLOCK, EndMark, LogConfig, PayloadBudget, Recovery, SegmentId, SnapshotError,
 };
 
 use super::error::{LoadError, RecoverFilesError};
 use super::progress::RecoveryProgress;
-use super::read_ahead::ReadAhead;
+use super::read_ahead::FilePrefetcher;
 use crate::disk::{
     parse_segment_name, parse_snapshot_name, read_end_mark, segment_name, snapshot_name,
 };
@@ -45,9 +45,9 @@ pub(crate) struct ReadStats {
     pub(crate) bytes: u64,
     pub(crate) wait_time: Micros,
     /// Time spent verifying and loading the log.
-    pub(crate) log_time: Micros,
+    pub(crate) log_load_time: Micros,
     /// Time spent verifying and restoring the snapshots.
-    pub(crate) snapshot_time: Micros,
+    pub(crate) snapshot_load_time: Micros,
 }
 
 /// Reads the log in a core's directory, and lists its snapshots.
@@ -71,7 +71,7 @@ pub(crate) fn recover_core_files(
     }
     let segments = listed.segments;
     let (log, stats) =
-        read_log(directory, &segments, log, payload_budget(CACHED_PAYLOAD_BYTES), progress)?;
+        read_log(directory, &segments, log, payload_memory_budget(CACHED_PAYLOAD_BYTES), progress)?;
     Ok(RecoveredFiles { directory: directory.into(), log, segments, snapshots, stats })
 }
 
@@ -93,20 +93,20 @@ impl RecoveredFiles {
         let clock = Clock::start();
         let unread = |source| LoadError::RecoverFiles { core, source };
         let paths = self.snapshots.iter().map(|(.., path)| path.clone()).collect();
-        let files = ReadAhead::start(paths, SNAPSHOT_CHUNK_BYTES, false);
+        let files = FilePrefetcher::start(paths, SNAPSHOT_CHUNK_BYTES, false);
         let mut files = files.map_err(io_error(&self.directory)).map_err(unread)?;
         let mut recovered = Recovered { log: mem::take(&mut self.log), ..Recovered::default() };
         for (group, index, path) in &self.snapshots {
             let mut loader = SnapshotLoader::default();
             let mut last = false;
             while !last {
-                let chunk = files.next().map_err(io_error(path)).map_err(unread)?;
+                let chunk = files.next_chunk().map_err(io_error(path)).map_err(unread)?;
                 progress.add_done_bytes(chunk.len() as u64);
                 self.stats.bytes += chunk.len() as u64;
                 last = chunk.is_last;
                 let started_at = clock.now();
                 loader.feed(&chunk);
-                self.stats.snapshot_time.0 += clock.now().since(started_at).0;
+                self.stats.snapshot_load_time.0 += clock.now().since(started_at).0;
             }
             let started_at = clock.now();
             match loader.finish() {
@@ -117,10 +117,10 @@ impl RecoveredFiles {
                 }
                 Err(source) => {
                     let directory = self.directory.clone();
-                    return Err(LoadError::Recover { core, directory, source });
+                    return Err(LoadError::RecoverCore { core, directory, source });
                 }
             }
-            self.stats.snapshot_time.0 += clock.now().since(started_at).0;
+            self.stats.snapshot_load_time.0 += clock.now().since(started_at).0;
         }
         self.stats.wait_time.0 += files.wait_time().0;
         Ok(recovered)
@@ -159,13 +159,13 @@ pub(crate) fn read_log(
     let log_error = |source| RecoverFilesError::Log { directory: directory.into(), source };
     let mark =
         read_end_mark(directory, config).map_err(io_error(&directory.join(EndMark::FILE_NAME)))?;
-    if let Some(fault) = mark.fault() {
+    if let Some(fault) = mark.ignored_copy_reason() {
         tracing::warn!(directory = %directory.display(), "{fault}: it is ignored, and written anew");
     }
     let mut recovery = Recovery::with_end_mark(config, &mark).with_payload_budget(budget);
     let mut stats = ReadStats::default();
     recover_segments(directory, segments, &mut recovery, progress, &mut stats)?;
-    if let Some(mut second) = recovery.salvage_pass() {
+    if let Some(mut second) = recovery.second_pass_if_damaged() {
         recover_segments(directory, segments, &mut second, progress, &mut stats)?;
         recovery = second;
     }
@@ -200,15 +200,15 @@ fn recover_segments(
     // Writes in flight during a process crash may exist only in the device's cache. The node relies on them from now
     // on, so each file is synced before it is read.
     let paths = ordered.iter().map(|(_, _, path)| path.clone()).collect();
-    let mut files = ReadAhead::start(paths, longest.next_multiple_of(BLOCK), true)
+    let mut files = FilePrefetcher::start(paths, longest.next_multiple_of(BLOCK), true)
         .map_err(io_error(directory))?;
     for (_, segment, path) in &ordered {
-        let content = files.next().map_err(io_error(path))?;
+        let content = files.next_chunk().map_err(io_error(path))?;
         progress.add_done_bytes(content.len() as u64);
         stats.bytes += content.len() as u64;
         let started_at = clock.now();
         recovery.feed_segment(*segment, &content).map_err(log_error)?;
-        stats.log_time.0 += clock.now().since(started_at).0;
+        stats.log_load_time.0 += clock.now().since(started_at).0;
     }
     stats.wait_time.0 += files.wait_time().0;
     Ok(())

@@ -1,6 +1,6 @@
 //! Redistributes a node's groups among its cores at startup, after the number of cores or the segment size has changed.
 //!
-//! A group's home core follows from its number and `smp` (`ShardMap::home_core`), so with another `smp` most groups
+//! A group's home core follows from its number and `smp` (`ShardMap::core_of_group`), so with another `smp` most groups
 //! find their log and snapshots in another core's directory. Before any core starts, the next layout of the data
 //! directory (`layout`) is written in full, next to the active one:
 //!
@@ -45,15 +45,15 @@ pub(crate) fn migrate_layout(
     mut data_dir: DataDir,
     progress: &RecoveryProgress,
 ) -> Result<DataDir, LoadError> {
-    if data_dir.superblock().core_mapping != Superblock::CORE_MAPPING {
+    if data_dir.superblock().core_mapping != Superblock::CORE_MAPPING_VERSION {
         if let Some(lane) = config.shard_map.lanes.first() {
             let (path, group) = (data_dir.path().into(), lane.id.base());
             return Err(DataDirError::LegacyLaneLayout { path, group }.into());
         }
-        let core_mapping = Superblock::CORE_MAPPING;
-        data_dir.switch_superblock(Superblock { core_mapping, ..data_dir.superblock() })?;
+        let core_mapping = Superblock::CORE_MAPPING_VERSION;
+        data_dir.commit_new_superblock(Superblock { core_mapping, ..data_dir.superblock() })?;
     }
-    if layout_matches(config, &data_dir) {
+    if dir_layout_matches_config(config, &data_dir) {
         return Ok(data_dir);
     }
     tracing::info!(
@@ -68,17 +68,17 @@ pub(crate) fn migrate_layout(
     progress.add_total_bytes(migration.check_disk_space(&data_dir)?);
     if let Err(error) = migration.write(progress) {
         // Remove the partly written core directories to free disk space. If this fails, the next start removes them.
-        let _ = data_dir.discard_other_layouts();
+        let _ = data_dir.remove_other_layouts();
         return Err(error);
     }
     // If writing the superblock fails, either the old or the new core directories may be active, so keep both.
-    data_dir.switch_superblock(migration.superblock)?;
-    data_dir.discard_other_layouts()?;
+    data_dir.commit_new_superblock(migration.superblock)?;
+    data_dir.remove_other_layouts()?;
     tracing::info!(node = %config.node, groups = migration.group_count(), "the groups are at home");
     Ok(data_dir)
 }
 
-fn layout_matches(config: &NodeConfig, data_dir: &DataDir) -> bool {
+fn dir_layout_matches_config(config: &NodeConfig, data_dir: &DataDir) -> bool {
     data_dir.core_count() == config.core_count() && data_dir.segment_bytes() == config.segment_bytes
 }
 
@@ -88,7 +88,7 @@ struct LayoutMigration {
     /// The new generation of per-core directories, to which the new superblock refers.
     layout: DirLayout,
     /// The contents of each core's new directory, by core.
-    core_dirs: Vec<NewCoreDir>,
+    new_core_dirs: Vec<NewCoreDir>,
 }
 
 struct NewCoreDir {
@@ -116,16 +116,16 @@ impl LayoutMigration {
     ) -> Result<Self, LoadError> {
         let layout = data_dir.layout().next_generation();
         let superblock = Superblock {
-            generation: layout.number(),
+            generation: layout.generation(),
             core_count: config.core_count(),
             segment_bytes: config.segment_bytes,
-            log_seed: random_nonzero()?,
+            segment_salt_seed: random_nonzero()?,
             ..data_dir.superblock()
         };
         let empty =
             |core| NewCoreDir::empty(layout.core_dir(core), superblock.log_config(CoreId(core)));
-        let mut core_dirs: Vec<NewCoreDir> = (0..config.core_count()).map(empty).collect();
-        let home_core = |group| usize::from(ShardMap::home_core(group, config.core_count()).0);
+        let mut new_core_dirs: Vec<NewCoreDir> = (0..config.core_count()).map(empty).collect();
+        let home_core = |group| usize::from(ShardMap::core_of_group(group, config.core_count()).0);
         for core in (0..data_dir.core_count()).map(CoreId) {
             let found = read_core_dir(data_dir, core, progress);
             let mut found = found.map_err(|source| LoadError::RecoverFiles { core, source })?;
@@ -134,23 +134,23 @@ impl LayoutMigration {
                     .add_unrecorded_groups(config, |group| is_group_on_core(group, data_dir, core));
             }
             for (group, group_log) in found.groups {
-                core_dirs[home_core(group)].groups.insert(group, group_log);
+                new_core_dirs[home_core(group)].groups.insert(group, group_log);
             }
             for (group, path, name) in found.snapshots {
-                core_dirs[home_core(group)].snapshots.push((path, name));
+                new_core_dirs[home_core(group)].snapshots.push((path, name));
             }
         }
-        Ok(Self { superblock, layout, core_dirs })
+        Ok(Self { superblock, layout, new_core_dirs })
     }
 
     fn group_count(&self) -> usize {
-        self.core_dirs.iter().map(|dir| dir.groups.len()).sum()
+        self.new_core_dirs.iter().map(|dir| dir.groups.len()).sum()
     }
 
     /// Returns the size in bytes of the rewritten logs, or an error if they do not fit on disk beside the old ones.
     fn check_disk_space(&self, data_dir: &DataDir) -> Result<u64, LoadError> {
         let path = data_dir.path();
-        let segments: u64 = self.core_dirs.iter().map(NewCoreDir::segment_count).sum();
+        let segments: u64 = self.new_core_dirs.iter().map(NewCoreDir::segment_count).sum();
         let needed = segments * self.superblock.segment_bytes;
         let status = rustix::fs::statvfs(path);
         let status = status.map_err(|error| io_error("look at the room on", path)(error.into()))?;
@@ -168,7 +168,7 @@ impl LayoutMigration {
     fn write(&self, progress: &RecoveryProgress) -> Result<(), LoadError> {
         let root = self.layout.root();
         create_directory(&root)?;
-        for core_dir in &self.core_dirs {
+        for core_dir in &self.new_core_dirs {
             core_dir.write(progress)?;
         }
         Ok(sync_directory(&root)?)
@@ -222,7 +222,7 @@ fn read_core_dir(
     let (log, _) = read_log(&directory, &listed.segments, log, PayloadBudget::default(), progress)?;
     // A core ignores the records of groups that are assigned to another core.
     let is_ours = |group: GroupId| is_group_on_core(group, data_dir, core);
-    let (mut groups, may_have_lost_groups) = (log.groups, log.has_unknown_loss);
+    let (mut groups, may_have_lost_groups) = (log.groups, log.has_lost_unknown_batches);
     groups.retain(|&group, _| is_ours(group));
     let newest = listed.snapshots.into_iter().filter(|&(group, _)| is_ours(group));
     let named = newest.map(|(group, index)| {
@@ -234,13 +234,13 @@ fn read_core_dir(
 
 /// Whether `group` is assigned to `core`, given the core count that `data_dir` was written for.
 fn is_group_on_core(group: GroupId, data_dir: &DataDir, core: CoreId) -> bool {
-    ShardMap::home_core(group, data_dir.core_count()) == core
+    ShardMap::core_of_group(group, data_dir.core_count()) == core
 }
 
 impl OldCoreDir {
-    /// Adds this core's groups whose records a damaged log may have lost entirely. As in normal recovery, the node is
-    /// assumed to host each group of which it was an initial member until its log records the removal, because the
-    /// shard map changes before the actual membership does.
+    /// Adds this core's groups that a damaged log does not mention, since all their records may have been lost. As in
+    /// normal recovery, the node counts as a member if it was an initial one and its log records no removal. The shard
+    /// map's current members are no guide, because the map changes before the Raft membership does.
     fn add_unrecorded_groups(&mut self, config: &NodeConfig, is_ours: impl Fn(GroupId) -> bool) {
         for info in config.shard_map.all_groups().filter(|info| is_ours(info.id)) {
             let has_snapshot = self.snapshots.iter().any(|snapshot| snapshot.0 == info.id);

@@ -14,7 +14,11 @@ use super::files::{read_if_exists, replace_file};
 const FILE_NAME: &str = "rival";
 
 /// Durably records that another `cluster` lists this node as a member, and returns the error that stops the node.
-pub(crate) fn record_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) -> DataDirError {
+pub(crate) fn record_rival_cluster(
+    data_dir: &Path,
+    cluster: ClusterId,
+    caller: NodeId,
+) -> DataDirError {
     let rival = format!("cluster {:016x}, through {caller}", cluster.0);
     if let Err(error) = replace_file(data_dir, FILE_NAME, format!("{rival}\n").as_bytes()) {
         tracing::error!(%error, "after a restart this node serves until the other cluster calls again");
@@ -26,7 +30,7 @@ pub(crate) fn record_rival(data_dir: &Path, cluster: ClusterId, caller: NodeId) 
 ///
 /// # Errors
 /// If a claim is recorded, or the file cannot be read.
-pub(crate) fn check_no_rival(data_dir: &Path) -> Result<(), DataDirError> {
+pub(crate) fn check_no_rival_cluster(data_dir: &Path) -> Result<(), DataDirError> {
     let path = data_dir.join(FILE_NAME);
     let Some(text) = read_if_exists(&path, fs::read_to_string)? else { return Ok(()) };
     Err(DataDirError::RivalCluster { path, rival: text.trim().to_owned() })

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use sunstar_acl::Users;
 use sunstar_base::{ClusterId, UserTable};
-use sunstar_wal::MapFile;
+use sunstar_wal::ShardMapFile;
 
 use super::error::DataDirError;
 use super::files::{read_if_exists, replace_file};
@@ -15,7 +15,7 @@ const FILE_NAME: &str = "users";
 pub(crate) fn read_users(data_dir: &Path, cluster: ClusterId) -> Result<UserTable, DataDirError> {
     let path = data_dir.join(FILE_NAME);
     let Some(bytes) = read_if_exists(&path, fs::read)? else { return Ok(UserTable::default()) };
-    let cause = match MapFile::decode(&bytes) {
+    let cause = match ShardMapFile::decode(&bytes) {
         Err(error) => error.to_string(),
         Ok(file) if file.cluster != cluster => "they belong to another cluster".to_owned(),
         Ok(file) if Users::decode(file.epoch, &file.map).is_none() => {
@@ -31,6 +31,6 @@ pub(crate) fn write_users(
     cluster: ClusterId,
     table: &UserTable,
 ) -> Result<(), DataDirError> {
-    let file = MapFile { cluster, epoch: table.version, map: table.bytes.clone() };
+    let file = ShardMapFile { cluster, epoch: table.version, map: table.bytes.clone() };
     replace_file(data_dir, FILE_NAME, &file.encode())
 }

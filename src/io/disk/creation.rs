@@ -28,7 +28,7 @@ use sunstar_wal::SegmentId;
 
 use super::files::{create_direct, open_segment, segment_name, sync_directory, write_blocks};
 use crate::system::{
-    BlockMemory, CancelFlag, Clock, Mailbox, Notifier, Worker, die, direct_io, is_disk_full,
+    BlockMemory, CancelFlag, Clock, EventFdNotifier, Mailbox, Worker, die, direct_io, is_disk_full,
 };
 
 /// The bytes per write when zero-filling a new segment. It is small, since a concurrent log write waits for it.
@@ -67,7 +67,11 @@ struct ZeroingThrottle {
 }
 
 impl SegmentCreator {
-    pub(super) fn start(directory: &Path, length: u64, bell: &Arc<Notifier>) -> io::Result<Self> {
+    pub(super) fn start(
+        directory: &Path,
+        length: u64,
+        bell: &Arc<EventFdNotifier>,
+    ) -> io::Result<Self> {
         let ((mailbox, created_files), directory) = (Mailbox::new(bell), directory.to_owned());
         let worker = Worker::start(
             "segments",
@@ -123,8 +127,8 @@ impl SegmentCreator {
 }
 
 impl ZeroingThrottle {
-    /// Returns the pause after a write of zeros, which is zero while zeroing lags behind the log. A segment is
-    /// requested when the log has 1.5 segments of space left, so matching the log's rate finishes it in time.
+    /// Returns how long to pause after a write of zeros. There is no pause if the log has grown faster than the
+    /// zeroing. Keeping pace is enough, because a segment is requested while the log still has space for 1.5 segments.
     fn pause_after_write(&self, zeroed: u64, elapsed: Micros) -> Micros {
         let is_behind =
             zeroed < self.log_bytes_written.load(Ordering::Relaxed) - self.log_bytes_at_start;
@@ -199,7 +203,8 @@ mod tests {
     fn zeroing_pauses_unless_it_lags_behind_the_log() {
         let (log_bytes_written, cancel) = (Arc::new(1_500.into()), CancelFlag::default());
         let throttle = ZeroingThrottle { log_bytes_written, log_bytes_at_start: 1_000, cancel };
-        assert_eq!(throttle.pause_after_write(500, Micros(10)), Micros(10 * ZEROING_PAUSE_FACTOR));
+        let pause = throttle.pause_after_write(500, Micros(10));
+        assert_eq!(pause, Micros(10 * ZEROING_PAUSE_FACTOR));
         assert_eq!(throttle.pause_after_write(500, ZEROING_PAUSE_MAX), ZEROING_PAUSE_MAX);
         assert_eq!(throttle.pause_after_write(499, Micros(10)), Micros(0));
     }
@@ -207,7 +212,7 @@ mod tests {
     #[test]
     fn skipping_zeroing_also_applies_to_earlier_segments() {
         let directory = sunstar_testbed::machine::directory_on_disk();
-        let (length, notifier) = (ZERO_CHUNK_BYTES as u64, Notifier::new().unwrap());
+        let (length, notifier) = (ZERO_CHUNK_BYTES as u64, EventFdNotifier::new().unwrap());
         let mut creator = SegmentCreator::start(directory.path(), length, &notifier).unwrap();
         (1..=3).for_each(|segment| creator.request(SegmentId(segment)));
         creator.skip_zeroing(SegmentId(2));

@@ -16,14 +16,14 @@ pub(super) const END_MARK_IO_TAG: u64 = u64::MAX;
 
 /// The open file that records the end of a running core's log.
 pub(super) struct EndMarkFile {
-    mark: EndMark,
+    end_mark: EndMark,
     file: Arc<File>,
 }
 
 impl EndMarkFile {
     /// Opens or creates the end mark file in `directory`. Returns `None` if the disk is too full even for an empty file.
     pub(super) fn open(directory: &Path, log: LogConfig) -> io::Result<Option<Self>> {
-        let mark = read_end_mark(directory, log)?;
+        let end_mark = read_end_mark(directory, log)?;
         let file = match open_end_mark(directory) {
             Err(error) if is_disk_full(&error) => {
                 let directory = directory.display();
@@ -33,30 +33,30 @@ impl EndMarkFile {
             opened => Arc::new(opened?),
         };
         sync_directory(directory)?;
-        Ok(Some(Self { mark, file }))
+        Ok(Some(Self { end_mark, file }))
     }
 
     /// Returns the file write that records batch `end` as the log's end, if an update is due.
     pub(super) fn next_write(&mut self, now: Time, end: BatchNumber) -> Option<FileIo> {
-        let write = self.mark.poll(now, end)?;
-        let (file, offset, memory) = (self.file.clone(), write.offset, aligned_copy(&write));
-        Some(FileIo { tag: END_MARK_IO_TAG, is_write: true, file, offset, memory, length: BLOCK })
+        let write = self.end_mark.next_write_if_due(now, end)?;
+        let (file, offset, buffer) = (self.file.clone(), write.offset, aligned_copy(&write));
+        Some(FileIo { tag: END_MARK_IO_TAG, is_write: true, file, offset, buffer, length: BLOCK })
     }
 
     /// Handles the result of an end mark write. A write that failed on a full disk is retried.
-    pub(super) fn complete(&mut self, result: io::Result<usize>) {
+    pub(super) fn handle_write_result(&mut self, result: io::Result<usize>) {
         match result {
-            Ok(BLOCK) => self.mark.write_completed(),
+            Ok(BLOCK) => self.end_mark.write_completed(),
             Err(error) if !is_disk_full(&error) => die("writing the log's end mark", &error),
-            _ => self.mark.write_failed(),
+            _ => self.end_mark.write_failed(),
         }
     }
 
     /// Records batch `end` as the log's end, and blocks until that is durable.
     pub(super) fn close(mut self, end: BatchNumber) {
-        if let Some(write) = self.mark.next_write(end) {
+        if let Some(write) = self.end_mark.next_write(end) {
             let written = write_blocks(&self.file, &aligned_copy(&write)[..BLOCK], write.offset);
-            self.complete(written.map(|()| BLOCK));
+            self.handle_write_result(written.map(|()| BLOCK));
         }
     }
 }

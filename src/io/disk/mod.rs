@@ -33,11 +33,11 @@ use self::removal::remove_gradually;
 use self::segments::OpenSegments;
 use self::snapshots::{SnapshotFiles, SnapshotTask};
 use self::write_timer::WriteTimer;
-use super::system::{BlockMemory, FileIo, Mailbox, Notifier, Ring, Worker, die};
+use super::system::{BlockMemory, EventFdNotifier, FileIo, Mailbox, Ring, Worker, die};
 
 /// The maximum number of read buffers kept for reuse, and the maximum size of each.
 const SPARE_BUFFERS_MAX: usize = 16;
-const SPARE_BYTES_MAX: usize = 1 << 20;
+const SPARE_BUFFER_BYTES_MAX: usize = 1 << 20;
 
 const SPACE_CHECK_INTERVAL: Micros = Micros::from_secs(1);
 
@@ -50,7 +50,7 @@ pub(super) struct Disk {
     /// The IDs of reads whose segment could not be opened, for `poll` to report.
     failed_reads: Vec<u64>,
     /// The file that records the log's end. `None` before `open_end_mark`, or if the disk was full.
-    log_end_file: Option<EndMarkFile>,
+    end_mark_file: Option<EndMarkFile>,
     /// The file reads and writes that the next `submit` passes to the I/O backend.
     queued_file_io: Vec<FileIo>,
     spare_buffers: Vec<BlockMemory>,
@@ -69,7 +69,7 @@ impl Disk {
         segment_bytes: u64,
         zeroes_segments: bool,
         segments: &[SegmentId],
-        notifier: &Arc<Notifier>,
+        notifier: &Arc<EventFdNotifier>,
     ) -> io::Result<Self> {
         // A segment that cannot be opened fails the start, rather than some later write.
         let mut files = OpenSegments::new(directory);
@@ -82,7 +82,7 @@ impl Disk {
             zeroes_segments,
             files,
             failed_reads: Vec::new(),
-            log_end_file: None,
+            end_mark_file: None,
             queued_file_io: Vec::new(),
             spare_buffers: Vec::new(),
             segment_creator: SegmentCreator::start(directory, segment_bytes, notifier)?,
@@ -102,19 +102,19 @@ impl Disk {
 
     /// Opens or creates the file in `directory` that records the end of `log`.
     pub(super) fn open_end_mark(&mut self, directory: &Path, log: LogConfig) -> io::Result<()> {
-        self.log_end_file = EndMarkFile::open(directory, log)?;
+        self.end_mark_file = EndMarkFile::open(directory, log)?;
         Ok(())
     }
 
     /// Queues a background write that records `end` as the log's end, if an update is due.
     pub(super) fn advance_end_mark(&mut self, now: Time, end: BatchNumber) {
         self.queued_file_io
-            .extend(self.log_end_file.as_mut().and_then(|mark| mark.next_write(now, end)));
+            .extend(self.end_mark_file.as_mut().and_then(|mark| mark.next_write(now, end)));
     }
 
     /// Records `end` as the log's end at shutdown, and blocks until that is durable.
     pub(super) fn close_end_mark(&mut self, end: BatchNumber) {
-        if let Some(mark) = self.log_end_file.take() {
+        if let Some(mark) = self.end_mark_file.take() {
             mark.close(end);
         }
     }
@@ -124,7 +124,7 @@ impl Disk {
         let length = bytes.len();
         let transfer = self.new_file_io(write_id.0, segment, offset, length);
         let mut transfer = transfer.unwrap_or_else(|error| die("opening a log segment", &error));
-        (transfer.is_write, transfer.memory) = (true, BlockMemory::from_vec(bytes));
+        (transfer.is_write, transfer.buffer) = (true, BlockMemory::from_vec(bytes));
         self.segment_creator.record_log_write(length);
         self.write_timer.begin_write(write_id);
         self.queued_file_io.push(transfer);
@@ -140,8 +140,8 @@ impl Disk {
     pub(super) fn read(&mut self, LogRead { read_id, segment, offset, length }: LogRead) {
         match self.new_file_io(read_id, segment, offset, length) {
             Ok(mut transfer) => {
-                transfer.memory = self.spare_buffers.pop().unwrap_or_default();
-                transfer.memory.ensure_len(length);
+                transfer.buffer = self.spare_buffers.pop().unwrap_or_default();
+                transfer.buffer.ensure_len(length);
                 self.queued_file_io.push(transfer);
             }
             Err(error) => {
@@ -152,7 +152,7 @@ impl Disk {
     }
 
     pub(super) fn submit(&mut self, ring: &mut Ring) {
-        self.queued_file_io.drain(..).for_each(|transfer| ring.queue_io(transfer));
+        self.queued_file_io.drain(..).for_each(|transfer| ring.submit_file_io(transfer));
     }
 
     /// Converts a completed log read or write into a reactor input, and passes that to `take`.
@@ -162,9 +162,10 @@ impl Disk {
         result: io::Result<usize>,
         take: impl FnOnce(Input<'_>),
     ) {
-        let FileIo { tag, is_write, offset, memory, length, .. } = transfer;
+        let FileIo { tag, is_write, offset, buffer, length, .. } = transfer;
         if is_write && tag == end_mark::END_MARK_IO_TAG {
-            return self.log_end_file.as_mut().expect("the mark began the write").complete(result);
+            let file = self.end_mark_file.as_mut().expect("the mark began the write");
+            return file.handle_write_result(result);
         }
         take(match (is_write, result) {
             (true, Ok(count)) if count == length => {
@@ -175,7 +176,7 @@ impl Disk {
                 die("writing the log", &format!("{count} of {length} bytes written"))
             }
             (true, Err(error)) => die("writing the log", &error),
-            (false, Ok(count)) => Input::LogReadDone { id: tag, bytes: &memory[..count] },
+            (false, Ok(count)) => Input::LogReadDone { id: tag, bytes: &buffer[..count] },
             // A failed read is not fatal: it does not imply a failed write, and other replicas have the entries.
             (false, Err(error)) => {
                 tracing::warn!(offset, %error, "reading the log back failed");
@@ -183,8 +184,8 @@ impl Disk {
             }
         });
         let lacks_spares = self.spare_buffers.len() < SPARE_BUFFERS_MAX;
-        if !is_write && lacks_spares && memory.capacity() <= SPARE_BYTES_MAX {
-            self.spare_buffers.push(memory);
+        if !is_write && lacks_spares && buffer.capacity() <= SPARE_BUFFER_BYTES_MAX {
+            self.spare_buffers.push(buffer);
         }
     }
 
@@ -198,7 +199,7 @@ impl Disk {
                 self.files.add(segment, file);
                 Some(Input::SegmentReady { segment })
             }
-            Some((segment, None)) => Some(Input::SegmentFailed { segment }),
+            Some((segment, None)) => Some(Input::SegmentCreationFailed { segment }),
             None => self.snapshot_results.try_recv().ok(),
         }
     }
@@ -243,6 +244,6 @@ impl Disk {
         let is_aligned = offset.is_multiple_of(BLOCK as u64) && length.is_multiple_of(BLOCK);
         let fits = offset + length as u64 <= self.segment_bytes;
         assert!(is_aligned && fits, "{length} bytes at {offset} of {segment}");
-        Ok(FileIo { tag, is_write: false, file, offset, memory: BlockMemory::default(), length })
+        Ok(FileIo { tag, is_write: false, file, offset, buffer: BlockMemory::default(), length })
     }
 }

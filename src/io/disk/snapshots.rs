@@ -33,7 +33,7 @@ pub(super) enum SnapshotTask {
 /// The longest pause after writing a chunk, which leaves the disk free for other I/O.
 const WRITE_PAUSE_MAX: Micros = Micros::from_millis(50);
 
-struct PartialFile {
+struct PartialSnapshotFile {
     file: File,
     /// The aligned buffer, reused for each write.
     write_buffer: BlockMemory,
@@ -46,7 +46,7 @@ struct PartialFile {
 /// The state of the thread that writes snapshot files.
 pub(super) struct SnapshotFiles {
     directory: PathBuf,
-    partial_files: VecMap<u64, PartialFile>,
+    partial_files: VecMap<u64, PartialSnapshotFile>,
 }
 
 impl SnapshotFiles {
@@ -97,7 +97,8 @@ impl SnapshotFiles {
     ) -> io::Result<()> {
         let SnapshotWrite { snapshot, group, index, offset, ref bytes, last } = *write;
         if offset == 0 {
-            self.partial_files.insert(snapshot, PartialFile::create(&temporary_name(path))?);
+            self.partial_files
+                .insert(snapshot, PartialSnapshotFile::create(&temporary_name(path))?);
         }
         let file =
             self.partial_files.get_mut(&snapshot).expect("a snapshot's first piece is at offset 0");
@@ -128,7 +129,7 @@ impl SnapshotFiles {
     }
 }
 
-impl PartialFile {
+impl PartialSnapshotFile {
     fn create(path: &Path) -> io::Result<Self> {
         let (file, write_buffer) = (create_direct(path)?, BlockMemory::default());
         Ok(Self { file, write_buffer, written_bytes: 0, unwritten_bytes: Vec::new() })

@@ -22,7 +22,7 @@ fn with_disk(test: impl FnOnce(&Path, Disk)) {
 }
 
 fn open_disk(path: &Path, segments: &[SegmentId]) -> Disk {
-    Disk::open(path, SEGMENT_BYTES, true, segments, &Notifier::new().unwrap()).unwrap()
+    Disk::open(path, SEGMENT_BYTES, true, segments, &EventFdNotifier::new().unwrap()).unwrap()
 }
 
 pub(crate) fn file_names(directory: &Path) -> Vec<String> {

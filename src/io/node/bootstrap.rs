@@ -30,7 +30,7 @@ use crate::system::{Clock, threads};
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long another node may take to accept a connection, or to send the next bytes.
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay before each attempt to contact the bootstrapping node; far shorter than its wait for peers.
+/// The delay before each attempt to contact the node that creates the cluster, which waits far longer for peers.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The maximum number of inbound handshakes read concurrently. Others wait in the listen queue.
 const HANDSHAKES_MAX: usize = 64;
@@ -48,11 +48,11 @@ pub(super) fn discovery_settings(
     config: &NodeConfig,
     directory: &LockedDir,
 ) -> Result<Option<FoundingConfig>, RunError> {
-    let Some(founding) = config.bootstrap else { return Ok(None) };
+    let Some(founding) = config.bootstrap_settings else { return Ok(None) };
     if !directory.is_formatted() {
         return Ok(Some(founding));
     }
-    // An initial node that rejoined with a new disk knows its peers only from the stored map.
+    // A founding node that rejoined with a new disk must rediscover its peers until it has stored a shard map.
     let lacks_map = config.initial_groups == 0 && StoredMap::read(&config.data_dir)?.is_none();
     Ok(lacks_map.then_some(FoundingConfig { state: InitialState::Existing, ..founding }))
 }
@@ -121,17 +121,18 @@ fn config_for_cluster(
         groups: config.initial_groups,
         random_id_bits: config.cluster_version_max.rules().draws_identity().then_some(random),
     };
-    let found =
-        bootstrap.starting_cluster(origin, new_cluster, decode_map).map_err(io::Error::other)?;
+    let found = bootstrap
+        .cluster_for_start_mode(origin, new_cluster, decode_map)
+        .map_err(io::Error::other)?;
     let (cluster, founding) = (found.cluster, Some(found.founding_config));
-    let (shard_map, initial_groups) = (found.map, found.groups);
-    Ok(NodeConfig { cluster, bootstrap: founding, shard_map, initial_groups, ..config })
+    let (shard_map, initial_groups) = (found.shard_map, found.groups);
+    Ok(NodeConfig { cluster, bootstrap_settings: founding, shard_map, initial_groups, ..config })
 }
 
-/// Repeatedly contacts the cluster's founding node during recovery, until it responds or the cores are loaded.
+/// While this node loads its data, keeps contacting the node that created the cluster, until that node responds.
 ///
-/// After a power failure, a founder that lost its disk starts long before the other nodes, and would otherwise assume
-/// that they do not exist.
+/// If that node lost its disk in a power failure, it has nothing to load and is up long before the others. Without this
+/// contact, it would assume that they do not exist.
 ///
 /// # Errors
 /// If the thread cannot be spawned.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use sunstar_base::limits::FIRST_NODES_MAX;
 use sunstar_base::{CoreId, Time, UserTable};
-use sunstar_peering::Incarnations;
+use sunstar_peering::PeerIncarnationTable;
 use sunstar_raft::Lease;
-use sunstar_reactor::{CommandId, Input, Reactor, ReactorConfig};
+use sunstar_reactor::{Input, LoggedCommandId, Reactor, ReactorConfig};
 use sunstar_wal::{SegmentId, Superblock};
 
 use super::backend::core_io_uring;
@@ -17,7 +17,7 @@ use super::error::RunError;
 use crate::config::NodeConfig;
 use crate::data_dir::{RecoveredFiles, recover_core_files};
 use crate::disk::{Disk, create_first_segment};
-use crate::ring::{Core, CoreParts, Listeners, Mesh, NodeShared};
+use crate::ring::{Core, CoreMesh, CoreParts, Listeners, StateSharedByCores};
 use crate::system::fatal_signals::reserve_signal_stack;
 use crate::system::scheduling::{pin_to, use_batch_scheduling};
 use crate::system::{Clock, Features, Ring, is_disk_full};
@@ -32,15 +32,15 @@ const MIGRATION_CHUNK_BYTES: usize = 64 << 10;
 
 pub(super) struct CoreStartup {
     pub(super) id: CoreId,
-    pub(super) node: Arc<NodeShared>,
+    pub(super) node: Arc<StateSharedByCores>,
     pub(super) directory: PathBuf,
     /// The maximum number of log writes in flight.
     pub(super) writes_in_flight: usize,
-    pub(super) mesh: Mesh,
+    pub(super) mesh: CoreMesh,
     pub(super) users: UserTable,
-    pub(super) skipped_commands: Vec<CommandId>,
+    pub(super) skipped_commands: Vec<LoggedCommandId>,
     pub(super) listeners: Listeners,
-    pub(super) peer_incarnations: Incarnations,
+    pub(super) peer_incarnations: PeerIncarnationTable,
 }
 
 impl CoreStartup {
@@ -122,20 +122,21 @@ impl CoreStartup {
         let (batches, torn_bytes) = (recovered.log.batch_count, recovered.log.torn_bytes);
         let snapshots = recovered.snapshots.len();
         let mut reactor = Reactor::new(node.clock.now(), config, recovered).map_err(|source| {
-            RunError::Recover { core, directory: self.directory.clone(), source }
+            RunError::RecoverCore { core, directory: self.directory.clone(), source }
         })?;
-        reactor.skip_commands(&self.skipped_commands);
+        reactor.set_commands_to_skip(&self.skipped_commands);
         self.await_wall_clock(&mut reactor);
         let NodeConfig { cluster_version_max: version_max, auto_balance, .. } = node.config;
         reactor.step(node.clock.now(), Input::CapClusterVersion { version_max });
-        reactor.step(node.clock.now(), Input::LimitFullMesh { nodes_max: FIRST_NODES_MAX });
-        if node.config.consolidates_slots() {
-            reactor.step(node.clock.now(), Input::ConcentrateSlotsAtBootstrap);
+        reactor.step(node.clock.now(), Input::SetFullMeshNodeLimit { nodes_max: FIRST_NODES_MAX });
+        if node.config.keeps_slots_in_few_groups() {
+            reactor.step(node.clock.now(), Input::GatherSlotsAtBootstrap);
         }
-        reactor.step(node.clock.now(), Input::SuperviseAtFirstStart { auto_balance });
+        reactor.step(node.clock.now(), Input::SuperviseAtBootstrap { auto_balance });
         reactor.step(node.clock.now(), Input::UsersLoaded { table: &self.users });
         let replay = reactor.replay_progress();
-        let state = if replay.rest == 0 { "recovered" } else { "loaded: the log is applied next" };
+        let state =
+            if replay.unapplied == 0 { "recovered" } else { "loaded: the log is applied next" };
         tracing::info!(
             %core,
             segments = found.segments.len(),
@@ -144,15 +145,15 @@ impl CoreStartup {
             torn_bytes,
             read_bytes = found.stats.bytes,
             waited_for_disk_ms = found.stats.wait_time.0 / 1_000,
-            log_ms = found.stats.log_time.0 / 1_000,
-            snapshots_ms = found.stats.snapshot_time.0 / 1_000,
+            log_ms = found.stats.log_load_time.0 / 1_000,
+            snapshots_ms = found.stats.snapshot_load_time.0 / 1_000,
             took_ms = node.clock.now().since(began).0 / 1_000,
             writes_in_flight = self.writes_in_flight,
             entries = replay.entries,
             "{state}"
         );
         progress.record_replay(core, replay);
-        if replay.rest == 0 {
+        if replay.unapplied == 0 {
             node.startup_reporter.core_recovered(node.config.node);
         }
         progress.mark_core_loaded();
@@ -161,11 +162,11 @@ impl CoreStartup {
 
     #[expect(clippy::disallowed_methods, reason = "the core's loop has not begun")]
     fn await_wall_clock(&self, reactor: &mut Reactor) {
-        let lag = reactor.wall_clock_lag(self.node.clock.now());
+        let lag = reactor.wall_clock_catch_up_delay(self.node.clock.now());
         if lag.0 >= 1_000 {
             tracing::info!(core = %self.id, wait_ms = lag.0 / 1_000, "the wall clock is behind the log: waiting");
             std::thread::sleep(lag.into());
-            reactor.restart_log_time(self.node.clock.now());
+            reactor.reset_clocks_to_last_entry(self.node.clock.now());
         }
     }
 }
@@ -182,20 +183,20 @@ pub(super) fn reactor_config(
         node: config.node,
         incarnation,
         core,
-        smp: config.core_count(),
+        core_count: config.core_count(),
         shard_map: config.shard_map.clone(),
         // The seed differs in every run, so that election timeouts do not keep colliding.
         seed: clock.wall_clock_offset() ^ incarnation.0.rotate_left(u32::from(core.0)),
-        wall_offset: clock.wall_clock_offset(),
+        wall_clock_offset_us: clock.wall_clock_offset(),
         election_timeout: config.election_timeout,
         heartbeat_interval: config.heartbeat_interval,
         lease: (config.lease_drift_percent > 0)
             .then_some(Lease { drift_percent: config.lease_drift_percent }),
         segment_bytes: config.segment_bytes,
-        log_salt_seed: superblock.log_seed,
+        segment_salt_seed: superblock.segment_salt_seed,
         log_writes_in_flight_max: LOG_WRITES_IN_FLIGHT_MAX,
         live_segments_max: LIVE_SEGMENTS_MAX,
-        entries_memory_max: ENTRY_CACHE_BYTES,
+        entry_cache_bytes_max: ENTRY_CACHE_BYTES,
         memory_max: config.memory_bytes,
         slot_chunk_bytes: MIGRATION_CHUNK_BYTES,
     }

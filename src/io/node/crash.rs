@@ -3,7 +3,7 @@
 use std::io::{self, Cursor, Write};
 use std::{panic, process};
 
-use sunstar_reactor::CurrentEntry;
+use sunstar_reactor::EntryBeingApplied;
 
 use crate::system::fatal_signals::on_fatal_signal;
 
@@ -22,7 +22,7 @@ pub(super) fn report_crashes() {
 /// be exhausted or corrupt, so the essentials are first written to stderr without allocating. Trying to log afterwards
 /// is harmless, as the process ends anyway.
 fn report_current_entry(signal: i32) {
-    let Some(entry) = CurrentEntry::take() else { return };
+    let Some(entry) = EntryBeingApplied::take() else { return };
     // There is nowhere to report a failed write to stderr.
     _ = write_to_stderr(&entry);
     tracing::error!(
@@ -37,7 +37,7 @@ fn report_current_entry(signal: i32) {
     );
 }
 
-fn write_to_stderr(entry: &CurrentEntry) -> io::Result<usize> {
+fn write_to_stderr(entry: &EntryBeingApplied) -> io::Result<usize> {
     let mut line = Cursor::new([0; 256]);
     write!(line, "sunstar: aborted in entry {} of {}, ", entry.index().0, entry.group())?;
     match entry.command() {

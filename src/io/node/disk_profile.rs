@@ -22,8 +22,8 @@ pub(super) const LOG_WRITES_IN_FLIGHT_MAX: usize = 4;
 
 const FILE_NAME: &str = "disk.json";
 /// Bytes of the scratch file that each writer overwrites.
-const BYTES_PER_WRITER: usize = 1 << 20;
-/// The percentage of the best measured write rate that counts as saturated, so more concurrency is not used.
+const TEST_FILE_BYTES_PER_WRITER: usize = 1 << 20;
+/// The disk counts as saturated at this percentage of its best write rate; more writes in flight gain little.
 const SATURATION_PERCENT: u64 = 80;
 /// The writes per second at which a disk counts as fast. At this rate, queueing delays a write by at most 1 ms, and the
 /// measurement may have been CPU-bound.
@@ -33,11 +33,11 @@ const FAST_WRITE_RATE: u64 = 4_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DiskProfile {
     /// The write rate and latency for several numbers of concurrent writes, ascending from 1.
-    pub(super) durable_writes: [WriteStats; 3],
+    pub(super) durable_writes: [WriteBenchmarkResult; 3],
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct WriteStats {
+pub(super) struct WriteBenchmarkResult {
     pub(super) in_flight: usize,
     pub(super) per_second: u64,
     pub(super) p50_us: u64,
@@ -49,7 +49,7 @@ impl DiskProfile {
     pub(super) fn measure(directory: &Path, duration: Micros) -> io::Result<Self> {
         let file = tempfile::Builder::new().make_in(directory, create_durable_file)?.into_file();
         let (mut memory, length) =
-            (BlockMemory::default(), BYTES_PER_WRITER * LOG_WRITES_IN_FLIGHT_MAX);
+            (BlockMemory::default(), TEST_FILE_BYTES_PER_WRITER * LOG_WRITES_IN_FLIGHT_MAX);
         memory.ensure_len(length);
         // Use random data, because some virtual disks skip writes of zeros.
         fastrand::fill(&mut memory[..length]);
@@ -104,7 +104,7 @@ fn measure_writes(
     block: &[u8],
     in_flight: usize,
     duration: Micros,
-) -> io::Result<WriteStats> {
+) -> io::Result<WriteBenchmarkResult> {
     let clock = Clock::start();
     let started_at = clock.now();
     let per_writer = thread::scope(|scope| {
@@ -116,7 +116,7 @@ fn measure_writes(
     let elapsed = clock.now().since(started_at);
     let mut latencies = per_writer.concat();
     latencies.cold_sort();
-    Ok(WriteStats {
+    Ok(WriteBenchmarkResult {
         in_flight,
         per_second: latencies.len() as u64 * 1_000_000 / elapsed.0.max(1),
         p50_us: latencies[latencies.len() / 2],
@@ -129,7 +129,8 @@ fn time_writes(file: &File, block: &[u8], region: usize, duration: Micros) -> io
     let (clock, mut latencies) = (Clock::start(), Vec::new());
     let end = clock.now() + duration;
     while latencies.is_empty() || clock.now() < end {
-        let offset = region * BYTES_PER_WRITER + latencies.len() * BLOCK % BYTES_PER_WRITER;
+        let offset = region * TEST_FILE_BYTES_PER_WRITER
+            + latencies.len() * BLOCK % TEST_FILE_BYTES_PER_WRITER;
         let started_at = clock.now();
         file.write_all_at(block, offset as u64)?;
         latencies.push(clock.now().since(started_at).0);
@@ -143,8 +144,12 @@ mod tests {
 
     #[test]
     fn a_core_uses_the_fewest_writes_that_saturate_the_disk() {
-        let sample =
-            |(in_flight, per_second)| WriteStats { in_flight, per_second, p50_us: 1, p99_us: 1 };
+        let sample = |(in_flight, per_second)| WriteBenchmarkResult {
+            in_flight,
+            per_second,
+            p50_us: 1,
+            p99_us: 1,
+        };
         for (samples, expected) in [
             ([(1, 9_000), (2, 9_000), (4, 9_000)], 4),
             ([(1, 900), (2, 1_700), (4, 3_000)], 4),

@@ -26,7 +26,7 @@ pub enum RunError {
     },
     /// A core cannot rebuild its state from its log and snapshots.
     #[error("core {core} cannot go on from what is in `{}`: {source}", directory.display())]
-    Recover {
+    RecoverCore {
         /// The core that failed.
         core: CoreId,
         /// The core's directory.
@@ -64,8 +64,8 @@ impl From<LoadError> for RunError {
         match error {
             LoadError::DataDir(error) => error.into(),
             LoadError::RecoverFiles { core, source } => Self::RecoverFiles { core, source },
-            LoadError::Recover { core, directory, source } => {
-                Self::Recover { core, directory, source }
+            LoadError::RecoverCore { core, directory, source } => {
+                Self::RecoverCore { core, directory, source }
             }
         }
     }

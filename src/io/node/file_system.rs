@@ -97,8 +97,8 @@ pub(super) fn create_durable_file(path: &Path) -> io::Result<File> {
     direct_io::open(File::options().write(true), libc::O_DSYNC, path)
 }
 
-/// Detects whether direct I/O works. A positive result must repeat: the first probe may page in the program's own
-/// code, and `is_cached` takes those disk reads for reads of the file.
+/// Detects whether direct I/O works. Success is confirmed by a second probe, because the first may load this program's
+/// own code from disk, which `is_cached` mistakes for an uncached read of the test file.
 fn probe_write_mode(path: &Path) -> io::Result<WriteMode> {
     match probe_direct_io_once(path)? {
         WriteMode::Direct => probe_direct_io_once(path),
@@ -114,8 +114,8 @@ fn probe_direct_io_once(path: &Path) -> io::Result<WriteMode> {
     direct_io::allocate(&file, 2 * BLOCK as u64)?;
     memory.ensure_len(BLOCK);
     file.write_all(&memory[..BLOCK])?;
-    // If the page cache check is inconclusive, try an unaligned write, which direct I/O rejects. Btrfs accepts
-    // unaligned writes, but passes the page cache check.
+    // Direct I/O works if the block just written is not in the page cache, or else if an unaligned write is rejected.
+    // The second test alone would not do, because Btrfs accepts unaligned writes.
     let is_direct = is_cached(path) == Some(false)
         || file.write(&memory[..1]).is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput);
     Ok(if is_direct { WriteMode::Direct } else { WriteMode::PageCache })
@@ -127,7 +127,7 @@ fn is_cached(path: &Path) -> Option<bool> {
     match preadv2(&file, &mut [io::IoSliceMut::new(&mut byte)], 0, ReadWriteFlags::NOWAIT) {
         Ok(_) => Some(true),
         Err(Errno::AGAIN) => Some(false),
-        // Overlayfs rejects `NOWAIT`, so check whether a normal read reaches the disk.
+        // Overlayfs rejects `NOWAIT`. Read normally instead: the file was cached if that reads no bytes from the disk.
         Err(_) => {
             let before = bytes_read_from_disks()?;
             file.read_exact(&mut byte).ok()?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use sunstar_base::{Micros, Time};
 
-use crate::ring::{NodeShared, SHUTDOWN_TIME_MAX};
+use crate::ring::{SHUTDOWN_TIME_MAX, StateSharedByCores};
 use crate::system::threads;
 
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(50);
@@ -26,7 +26,7 @@ const EXIT_STUCK: i32 = 1;
 ///
 /// # Errors
 /// If the thread cannot be spawned.
-pub(super) fn start_watchdog(node: Arc<NodeShared>) -> io::Result<()> {
+pub(super) fn start_watchdog(node: Arc<StateSharedByCores>) -> io::Result<()> {
     let since = node.clock.now();
     let wait = move || {
         loop {
@@ -37,7 +37,7 @@ pub(super) fn start_watchdog(node: Arc<NodeShared>) -> io::Result<()> {
     threads::spawn("last resort", wait).map(drop)
 }
 
-fn exit_on_stop_timeout(node: &NodeShared, since: Time) {
+fn exit_on_stop_timeout(node: &StateSharedByCores, since: Time) {
     let progress = &node.startup_reporter.progress;
     if progress.no_core_loaded() {
         tracing::info!("stopped before any core had recovered");

@@ -30,14 +30,14 @@ use self::preflight::{bind, check_settings, check_system};
 pub use self::quorum_recovery::{OfflineNode, RecoverQuorumError};
 pub use self::signals::on_hangup;
 use sunstar_base::CoreId;
-use sunstar_reactor::CommandId;
+use sunstar_reactor::LoggedCommandId;
 
 use super::config::NodeConfig;
 use super::data_dir::{
-    DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival, create_directory,
-    load_map, merge_stored_skips, migrate_layout, newer_map, read_users,
+    DataDir, DataDirError, LockedDir, PeersFile, StoredMap, check_no_rival_cluster,
+    create_directory, load_map, migrate_layout, newer_map, persist_skipped_commands, read_users,
 };
-use super::ring::{CoreWaker, Listeners, NodeShared, connect_cores};
+use super::ring::{CoreWaker, Listeners, StateSharedByCores, connect_cores};
 use super::starting::{Ports, StartupReporter};
 use super::system::{Clock, is_disk_full};
 
@@ -71,7 +71,10 @@ pub fn run(config: NodeConfig) -> Result<(), RunError> {
 ///
 /// # Errors
 /// As for [`run`].
-pub fn run_skipping_commands(config: NodeConfig, skipped: &[CommandId]) -> Result<(), RunError> {
+pub fn run_skipping_commands(
+    config: NodeConfig,
+    skipped: &[LoggedCommandId],
+) -> Result<(), RunError> {
     crash::report_crashes();
     serve(config, skipped, |node| {
         signals::watch_stop_signals(node).map(|handle| move || handle.close())
@@ -82,8 +85,8 @@ pub fn run_skipping_commands(config: NodeConfig, skipped: &[CommandId]) -> Resul
 /// function.
 fn serve<F: FnOnce()>(
     mut config: NodeConfig,
-    skipped: &[CommandId],
-    started: impl FnOnce(Arc<NodeShared>) -> io::Result<F>,
+    skipped: &[LoggedCommandId],
+    started: impl FnOnce(Arc<StateSharedByCores>) -> io::Result<F>,
 ) -> Result<(), RunError> {
     check_settings(&config)?;
     check_system(&config)?;
@@ -94,7 +97,7 @@ fn serve<F: FnOnce()>(
         tracing::warn!("the data directory has no direct I/O. {PAGE_CACHE_ADVICE}");
     }
     let locked = LockedDir::new(&config)?;
-    check_no_rival(&config.data_dir)?;
+    check_no_rival_cluster(&config.data_dir)?;
     let mut listeners = bind(&config)?;
     let clock = Clock::start();
     let ports = Ports {
@@ -110,17 +113,17 @@ fn serve<F: FnOnce()>(
         config = bootstrap::discover_cluster(config, founding, peer_port, &reporter, clock)?;
     }
     let data_dir = locked.open(&config)?;
-    let config = with_stored_map(config)?;
+    let config = config_with_newest_shard_map(config)?;
     reporter.report_loading(config.shard_map.nodes.len());
     bootstrap::dial_founder(&config, data_dir.superblock().incarnation, reporter.progress.clone())?;
     let mut incarnations = PeersFile(&config.data_dir).read()?;
     let users = read_users(&config.data_dir, config.cluster)?;
-    let skipped = merge_stored_skips(&config.data_dir, skipped)?;
+    let skipped = persist_skipped_commands(&config.data_dir, skipped)?;
     let data_dir = migrate_layout(&config, data_dir, &reporter.progress)?;
     let wakers =
         (0..config.smp).map(|_| CoreWaker::new()).collect::<io::Result<Arc<[CoreWaker]>>>()?;
     let meshes = connect_cores(&wakers);
-    let node = Arc::new(NodeShared::new(config, &data_dir, clock, reporter, wakers));
+    let node = Arc::new(StateSharedByCores::new(config, &data_dir, clock, reporter, wakers));
     log_startup(&node, &listeners);
     let finished = started(node.clone())?;
     early_signals.inspect(signal_hook::iterator::Handle::close);
@@ -147,7 +150,7 @@ fn serve<F: FnOnce()>(
     for thread in cores {
         result = result.and(thread.join().expect("a panic ends the process"));
     }
-    if node.needs_reset() {
+    if node.needs_data_dir_reset() {
         data_dir.undo_format()?;
         result = result.and(Err(RunError::ClusterExists));
     }
@@ -158,7 +161,7 @@ fn serve<F: FnOnce()>(
 
 /// Returns `config` with the newer of its map and the stored one. Stores the map that a joining node received, since
 /// the node has no other way to find its cluster after a restart.
-fn with_stored_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
+fn config_with_newest_shard_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     let directory = &config.data_dir;
     let stored = load_map(directory, config.cluster)?;
     let is_stored = stored.as_ref().is_some_and(|stored| stored.epoch >= config.shard_map.epoch);
@@ -176,12 +179,12 @@ fn with_stored_map(config: NodeConfig) -> Result<NodeConfig, DataDirError> {
     }
     if shard_map.node(config.node).is_none() {
         let (path, node, epoch) = (directory.clone(), config.node, shard_map.epoch);
-        return Err(DataDirError::Removed { path, node, epoch });
+        return Err(DataDirError::NodeRemoved { path, node, epoch });
     }
     Ok(NodeConfig { shard_map, ..config })
 }
 
-fn log_startup(node: &NodeShared, listeners: &Listeners) {
+fn log_startup(node: &StateSharedByCores, listeners: &Listeners) {
     let address = |listener: &TcpListener| {
         listener.local_addr().map_or_else(|error| error.to_string(), |address| address.to_string())
     };
@@ -191,7 +194,7 @@ fn log_startup(node: &NodeShared, listeners: &Listeners) {
         incarnation = %node.superblock.incarnation,
         epoch = node.config.shard_map.epoch,
         cores = node.config.smp,
-        client = listeners.client.as_ref().map(address),
+        client = listeners.native_client.as_ref().map(address),
         resp = listeners.resp.iter().map(address).collect::<Vec<_>>().join(","),
         peer = listeners.peer.as_ref().map(address),
         admin = listeners.admin.as_ref().map_or_else(String::new, address),

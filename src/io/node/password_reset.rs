@@ -9,7 +9,7 @@ use crate::config::NodeConfig;
 use crate::data_dir::{DataDir, read_users, write_users};
 
 /// The amount by which a password reset raises the user table's version, to supersede changes the node missed.
-const VERSION_INCREMENT: u64 = 1 << 32;
+const USER_TABLE_VERSION_JUMP: u64 = 1 << 32;
 
 /// Resets the default user in the node's stored table.
 ///
@@ -26,8 +26,8 @@ pub fn reset_default_user(
     let _lock = DataDir::open_formatted(config)?;
     let rules = format!("reset on ~* &* +@all #{}", password.to_hex().escape_ascii());
     let edit = Edit::Set(DEFAULT_USER.to_vec(), rules.split(' ').map(Vec::from).collect());
-    // Pass a dummy key for node-to-node logins, because a stored user table already has a real one.
+    // The zeros stand in for the secret of node-to-node logins. They are unused, as the stored table has one.
     let (bytes, _) = users.apply(&edit, acl_lookup, [0; 32])?;
-    let table = UserTable { version: stored.version + VERSION_INCREMENT, bytes };
+    let table = UserTable { version: stored.version + USER_TABLE_VERSION_JUMP, bytes };
     Ok(write_users(&config.data_dir, config.cluster, &table)?)
 }

@@ -141,7 +141,7 @@ pub(super) fn bind(config: &NodeConfig) -> Result<Listeners, PreflightError> {
     });
     let resp = listeners.map(|(flag, listener)| listen(flag, listener.addr));
     Ok(Listeners {
-        client: Some(listen("--client-addr", config.client_addr)?),
+        native_client: Some(listen("--client-addr", config.client_addr)?),
         resp: resp.collect::<Result<_, _>>()?,
         peer: Some(listen("--peer-addr", config.peer_addr)?),
         admin: config.admin_addr.map(|address| listen("--admin-addr", address)).transpose()?,

@@ -62,7 +62,7 @@ impl OfflineNode {
     }
 
     /// The newest map that the node has.
-    pub fn map(&self) -> &ShardMap {
+    pub fn shard_map(&self) -> &ShardMap {
         &self.config.shard_map
     }
 
@@ -73,7 +73,7 @@ impl OfflineNode {
     pub fn surviving_replicas(&self) -> Result<Vec<SurvivingReplica>, RecoverQuorumError> {
         let mut survivors = Vec::new();
         for core in (0..self.config.core_count()).map(CoreId) {
-            survivors.extend(self.recover(core)?.survivors());
+            survivors.extend(self.recover(core)?.surviving_replicas());
         }
         survivors.cold_sort_by_key(|survivor| survivor.group);
         Ok(survivors)
@@ -91,16 +91,16 @@ impl OfflineNode {
         group: GroupId,
         forcing: &VoterOverride,
     ) -> Result<SurvivingReplica, RecoverQuorumError> {
-        let core = ShardMap::home_core(group, self.config.core_count());
+        let core = ShardMap::core_of_group(group, self.config.core_count());
         let mut offline = self.recover(core)?;
         let forced = offline.force_voters(group, forcing);
         let forced = forced.map_err(|source| RecoverQuorumError::ForceVoters { group, source })?;
         let directory = self.data_dir.layout().core_dir(core.0);
-        while !offline.is_durable() {
+        while !offline.are_forced_changes_durable() {
             let mut effects = Effects::default();
             offline.issue_writes(&mut effects);
             assert!(!effects.is_empty(), "what is staged can be written, or a segment is missing");
-            for prepare in effects.prepare_segments {
+            for prepare in effects.segments_to_create {
                 create_segment(&directory, prepare.segment, self.config.segment_bytes)?;
                 offline.segment_ready(prepare.segment);
             }
@@ -121,6 +121,6 @@ impl OfflineNode {
         let config = reactor_config(&self.config, &superblock, &self.clock, core);
         let recovered = found.restore(core, &progress)?;
         let offline = OfflineCore::recover(config, recovered);
-        offline.map_err(|source| RunError::Recover { core, directory, source })
+        offline.map_err(|source| RunError::RecoverCore { core, directory, source })
     }
 }

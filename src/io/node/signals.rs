@@ -9,7 +9,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::{Handle, Signals};
 
 use super::last_resort;
-use crate::ring::NodeShared;
+use crate::ring::StateSharedByCores;
 use crate::system::{service_manager, threads};
 
 /// The exit code of a process that was interrupted twice.
@@ -19,7 +19,7 @@ const EXIT_INTERRUPTED: i32 = 130;
 ///
 /// # Errors
 /// If the thread or the signal handler cannot be set up.
-pub(super) fn watch_stop_signals(node: Arc<NodeShared>) -> io::Result<Handle> {
+pub(super) fn watch_stop_signals(node: Arc<StateSharedByCores>) -> io::Result<Handle> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     let handle = signals.handle();
     threads::spawn("signals", move || {

@@ -25,7 +25,7 @@ use crate::starting::tests::send_request;
 /// A node that serves in threads of this process.
 struct TestNode {
     config: NodeConfig,
-    node: Arc<NodeShared>,
+    node: Arc<StateSharedByCores>,
     thread: JoinHandle<Result<(), RunError>>,
     directory: Option<tempfile::TempDir>,
 }
@@ -63,11 +63,11 @@ impl TestNode {
         self.thread.join().expect("no panic").expect("stopped in order");
     }
 
-    fn client(&self) -> Connection {
+    fn connect_client(&self) -> Connection {
         Connection::connect(self.config.client_addr)
     }
 
-    fn peer(&self) -> Connection {
+    fn connect_to_peer_port(&self) -> Connection {
         Connection::connect(self.config.peer_addr)
     }
 }
@@ -183,7 +183,7 @@ fn with_parsed_frame<T>(bytes: &AlignedBuf, read: impl FnOnce(&Frame<'_>) -> T) 
 fn a_client_is_served_by_the_core_of_the_group_it_names() {
     let served = TestNode::start();
     for group in [1, 2, 3, 4, 1] {
-        let mut connection = served.client();
+        let mut connection = served.connect_client();
         let reply = connection.greet_client(7, group);
         assert_eq!(reply.refusal, None);
         assert_eq!((reply.node, reply.smp), (NodeId(1), 2));
@@ -193,8 +193,8 @@ fn a_client_is_served_by_the_core_of_the_group_it_names() {
             .send(&encode_to_vec(|out| append_frame(FrameKind::MapRequest, b"no such table", out)));
         assert!(connection.is_closed());
     }
-    assert_eq!(served.client().greet_client(0, 0).refusal, None, "any cluster, any core");
-    let refused = served.client().greet_client(8, 1).refusal.expect("another cluster");
+    assert_eq!(served.connect_client().greet_client(0, 0).refusal, None, "any cluster, any core");
+    let refused = served.connect_client().greet_client(8, 1).refusal.expect("another cluster");
     assert!(refused.contains("cluster"), "{refused}");
     served.stop();
 }
@@ -234,7 +234,7 @@ fn frames_are_parsed_regardless_of_fragmentation() {
     let mut stream = encode_to_vec(|out| hello.encode(out));
     (0..1_000).for_each(|request| encode_open_session(request, GroupId(99), &mut stream));
     for chunk_size in [1, 7, 1_000, 20_001, stream.len()] {
-        let mut connection = served.client();
+        let mut connection = served.connect_client();
         connection.stream.set_nodelay(true).unwrap();
         stream.chunks(chunk_size).for_each(|chunk| connection.send(chunk));
         assert!((0..=1_000).all(|_| connection.receive().is_some()), "in pieces of {chunk_size}");
@@ -249,19 +249,19 @@ fn malformed_bytes_close_the_connection_on_every_port() {
     let oversized = encode_to_vec(|out| append_frame(FrameKind::ClientHello, &body, out));
     let misplaced = encode_to_vec(|out| append_frame(FrameKind::PeerBatch, &[0; 16], out));
     for bytes in [&[0; 64][..], b"GET / HTTP/1.1\r\n\r\n", &oversized, &misplaced] {
-        for mut connection in [served.client(), served.peer()] {
+        for mut connection in [served.connect_client(), served.connect_to_peer_port()] {
             connection.send(bytes);
             assert!(connection.is_closed());
         }
     }
-    assert_eq!(served.client().greet_client(7, 1).refusal, None, "it still serves");
+    assert_eq!(served.connect_client().greet_client(7, 1).refusal, None, "it still serves");
     served.stop();
 }
 
 #[test]
 fn peer_incarnation_is_remembered_across_restarts() {
     let mut served = TestNode::start();
-    let mut connection = served.peer();
+    let mut connection = served.connect_to_peer_port();
     let reply = connection.greet_peer(|_| {});
     assert_eq!((reply.refusal, reply.node, reply.smp), (None, NodeId(1), 2));
     connection.send(&encode_to_vec(|out| Ping { number: 5, ..Ping::default() }.encode(out)));
@@ -271,18 +271,18 @@ fn peer_incarnation_is_remembered_across_restarts() {
         assert_eq!(Ping::parse(frame).expect("intact").number, 5);
     });
     let other = |hello: &mut PeerHello| hello.incarnation = Incarnation(23);
-    let refused = served.peer().greet_peer(other).refusal.expect("another disk");
+    let refused = served.connect_to_peer_port().greet_peer(other).refusal.expect("another disk");
     assert!(refused.contains("formatted anew"), "{refused}");
 
     let (config, directory) = (served.config.clone(), served.directory.take());
     served.stop();
     let again = TestNode::start_with(config);
-    assert!(again.peer().greet_peer(other).refusal.is_some(), "it remembers");
+    assert!(again.connect_to_peer_port().greet_peer(other).refusal.is_some(), "it remembers");
     let to_core_1 = |hello: &mut PeerHello| {
         hello.purpose = PeerPurpose::ReplicaLink;
         hello.wanted_core = CoreId(1);
     };
-    assert_eq!(again.peer().greet_peer(to_core_1).refusal, None);
+    assert_eq!(again.connect_to_peer_port().greet_peer(to_core_1).refusal, None);
     again.stop();
     drop(directory);
 }

@@ -17,13 +17,13 @@ const COMMAND_BYTES_MAX: u64 = 512 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct AbandonedTxnDetector {
-    /// The time of the last check for abandoned transactions, and the IDs of the unfinished ones that it found.
+    /// When the last check for abandoned transactions ran, which found the IDs in `unfinished_txns`.
     checked_at: Time,
     unfinished_txns: BTreeSet<u64>,
 }
 
 impl AbandonedTxnDetector {
-    /// If a cross-group transaction stays unfinished over two checks, returns settings for a gateway to resolve it.
+    /// Returns settings for starting a gateway to finish a cross-group transaction that stayed open over two checks.
     pub(super) fn check(&mut self, now: Time, reactor: &Reactor) -> Option<RespConfig> {
         if now.since(self.checked_at) < CHECK_INTERVAL {
             return None;

@@ -11,9 +11,9 @@ use sunstar_metrics::{CoreReport, NodeReport};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::AdminOutcome;
 
-use super::shared::NodeShared;
+use super::shared::StateSharedByCores;
 use crate::config::IoBackend;
-use crate::sampler::{Sampler, with_process_usage};
+use crate::sampler::{MetricsSamplerHandle, with_process_usage};
 use crate::system::Mailbox;
 
 /// The maximum number of pending queries per kind. The oldest is evicted, since a group's leader may never respond.
@@ -28,8 +28,8 @@ pub(super) struct AdminState {
     pub(super) pending_reports: PendingQueries<(Responder<NodeReport>, Vec<CoreReport>)>,
     pub(super) last_sample: Arc<SamplerOutput>,
     /// A copy of the shard map for other threads, renewed only when the map changes.
-    map: Arc<ShardMap>,
-    _sampler: Sampler,
+    shard_map: Arc<ShardMap>,
+    _sampler: MetricsSamplerHandle,
 }
 
 pub(super) struct PendingQueries<T> {
@@ -38,27 +38,29 @@ pub(super) struct PendingQueries<T> {
 }
 
 impl AdminState {
-    pub(super) fn start(node: &NodeShared) -> io::Result<Self> {
+    pub(super) fn start(node: &StateSharedByCores) -> io::Result<Self> {
         let (mailbox, query_receiver) = Mailbox::new(node.notifier(CoreId(0)));
         let inbox = QuerySender::new(move |query| mailbox.post(query));
         let allows_io_uring = node.config.io_backend != IoBackend::Epoll;
         let progress = node.startup_reporter.progress.clone();
+        let sampler =
+            MetricsSamplerHandle::start(&node.config, node.clock, progress, inbox.clone())?;
         Ok(Self {
-            _sampler: Sampler::start(&node.config, node.clock, progress, inbox.clone())?,
+            _sampler: sampler,
             server: Server::start(node.config.cluster, inbox, with_process_usage, allows_io_uring)?,
             query_receiver,
             pending_operations: PendingQueries::new(),
             pending_reports: PendingQueries::new(),
             last_sample: Arc::default(),
-            map: Arc::new(node.config.shard_map.clone()),
+            shard_map: Arc::new(node.config.shard_map.clone()),
         })
     }
 
-    pub(super) fn shared_map(&mut self, map: &ShardMap) -> Arc<ShardMap> {
-        if self.map.epoch != map.epoch {
-            self.map = Arc::new(map.clone());
+    pub(super) fn cached_shard_map(&mut self, map: &ShardMap) -> Arc<ShardMap> {
+        if self.shard_map.epoch != map.epoch {
+            self.shard_map = Arc::new(map.clone());
         }
-        self.map.clone()
+        self.shard_map.clone()
     }
 
     pub(super) fn poll(&self) -> Option<Query> {

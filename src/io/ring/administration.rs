@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 use sunstar_admin::{
-    EncodableShardMap, HostNames, IdentityResult, MemberIdentity, Query, StatusDetail,
+    EncodableShardMap, HostNames, MemberIdentity, NodeIdentityResult, Query, StatusDetail,
 };
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{CoreId, Incarnation, NodeId};
@@ -37,7 +37,7 @@ impl Core {
     pub(super) fn handle_query(&mut self, query: Query) {
         match query {
             Query::Authorize(login, responder) => self.authorize_admin_request(login, responder),
-            Query::BackupSource(responder) => responder.answer(self.export_source()),
+            Query::BackupInputs(responder) => responder.answer(self.export_source()),
             Query::EditUsers { author, edit, responder } => {
                 self.edit_users(UserEditOrigin::Admin(responder), author, edit);
             }
@@ -50,49 +50,52 @@ impl Core {
             }
             Query::TlsHandshakeFailed => self.auth.handshakes.failure_count += 1,
             Query::Status { detail, responder } => {
-                let ticket = self.admin_state().pending_reports.register((responder, Vec::new()));
-                self.mesh.broadcast(|| MeshMessage::StatusRequest { ticket, detail });
+                let request_id =
+                    self.admin_state().pending_reports.register((responder, Vec::new()));
+                self.mesh.broadcast(|| MeshMessage::StatusRequest { request_id, detail });
                 let report = self.status_report(detail);
-                self.collect_report(ticket, report);
+                self.collect_report(request_id, report);
             }
-            Query::Membership { group, operation, author, reply: responder } => {
-                let ticket = self.admin_state().pending_operations.register(responder);
+            Query::Membership { group, operation, author, responder } => {
+                let request_id = self.admin_state().pending_operations.register(responder);
                 if let Some(author) = author {
-                    self.record_change_author(ticket, group, author);
+                    self.record_change_author(request_id, group, author);
                 }
-                let home = ShardMap::home_core(group, self.node.config.core_count());
+                let home = ShardMap::core_of_group(group, self.node.config.core_count());
                 if home == self.id {
-                    self.step(Input::AdminGroup { ticket, group, operation });
+                    self.step(Input::AdminGroup { ticket: request_id, group, operation });
                 } else {
-                    self.mesh.send(home, MeshMessage::AdminRequest { ticket, group, operation });
+                    self.mesh
+                        .send(home, MeshMessage::AdminRequest { request_id, group, operation });
                 }
             }
-            Query::Placement { operation, author, responder } => {
-                let ticket = self.admin_state().pending_operations.register(responder);
-                self.ask_master(ticket, MasterRequest::Govern { author: Some(author), operation });
+            Query::ShardMaster { operation, author, responder } => {
+                let request_id = self.admin_state().pending_operations.register(responder);
+                let request = MasterRequest::Govern { author: Some(author), operation };
+                self.ask_shard_master(request_id, request);
             }
-            Query::ReportToMaster(request, responder) => {
-                let ticket = self.admin_state().pending_operations.register(responder);
-                self.ask_master(ticket, request);
+            Query::ReportToShardMaster(request, responder) => {
+                let request_id = self.admin_state().pending_operations.register(responder);
+                self.ask_shard_master(request_id, request);
             }
             Query::ShardMap(responder) => {
                 let map = ShardMap::clone(self.peering.map());
                 responder.answer(Box::new(StoredMap { cluster: self.node.config.cluster, map }));
             }
             Query::ClusterVersion(responder) => responder.answer(self.reactor.cluster_version()),
-            Query::PublishSample { output, encoded_digest } => {
-                let nodes = output.leader_zone_nodes();
+            Query::PublishMetricsSample { sampler_output, encoded_digest } => {
+                let nodes = sampler_output.leader_zone_nodes();
                 if nodes != self.admin_state().last_sample.leader_zone_nodes() {
-                    self.mesh.broadcast(|| MeshMessage::LeaderZone(nodes.clone()));
+                    self.mesh.broadcast(|| MeshMessage::LeaderZoneNodes(nodes.clone()));
                     self.step(Input::LeaderZone { nodes: &nodes });
                 }
-                self.admin_state().last_sample = output;
+                self.admin_state().last_sample = sampler_output;
                 self.peering.publish_digest(encoded_digest);
             }
             Query::LatestSample(reply) => reply.answer(self.admin_state().last_sample.clone()),
             Query::ClusterHealth { refresh_stale, responder } => {
                 if refresh_stale {
-                    self.peering.request_status_digests(self.now);
+                    self.peering.request_digests(self.now);
                     self.handle_peering_output();
                 }
                 responder.answer(self.cluster_health());
@@ -116,23 +119,23 @@ impl Core {
         }
     }
 
-    /// Drops the pending admin query `ticket`, which will never be answered.
-    pub(super) fn abandon_query(&mut self, ticket: u64) {
+    /// Drops the pending admin query `request_id`, which will never be answered.
+    pub(super) fn abandon_query(&mut self, request_id: u64) {
         if self.id != CoreId(0) {
-            self.mesh.send(CoreId(0), MeshMessage::AdminQueryDropped(ticket));
+            self.mesh.send(CoreId(0), MeshMessage::AdminQueryDropped(request_id));
         } else if let Some(state) = &mut self.admin_state {
-            state.pending_operations.pending.remove(&ticket);
+            state.pending_operations.pending.remove(&request_id);
         }
     }
 
     /// Collects one core's status report, and responds once all cores have reported.
-    pub(super) fn collect_report(&mut self, ticket: u64, report: CoreReport) {
+    pub(super) fn collect_report(&mut self, request_id: u64, report: CoreReport) {
         let cores = self.mesh.core_count();
         let pending = &mut self.admin_state().pending_reports.pending;
-        let Some((responder, mut reports)) = pending.remove(&ticket) else { return };
+        let Some((responder, mut reports)) = pending.remove(&request_id) else { return };
         reports.push(report);
         if reports.len() < cores {
-            pending.insert(ticket, (responder, reports));
+            pending.insert(request_id, (responder, reports));
         } else {
             reports.cold_sort_by_key(|report| report.status.core);
             responder.answer(self.node_report(reports));
@@ -141,7 +144,7 @@ impl Core {
 
     pub(super) fn status_report(&mut self, detail: StatusDetail) -> CoreReport {
         let slot_usage = match detail {
-            StatusDetail::SlotUsage => self.reactor.take_usage(),
+            StatusDetail::SlotUsage => self.reactor.take_keyspace_usage(),
             StatusDetail::None | StatusDetail::StateHashes => CoreUsage::default(),
         };
         CoreReport {
@@ -152,8 +155,8 @@ impl Core {
             client_buffers_bytes: self.sockets.buffer_totals.client_bytes(),
             client_buffers_max: self.client_bytes_max,
             link_buffers_bytes: self.sockets.buffer_totals.peer_bytes(),
-            stalls: self.ticks.stall_count(),
-            stall_max_ms: self.ticks.longest_gap_ms(),
+            stalls: self.tick_timer.stall_count(),
+            stall_max_ms: self.tick_timer.longest_gap_ms(),
             meters: CoreMetrics { slot_usage, ..self.collect_metrics() },
         }
     }
@@ -164,9 +167,10 @@ impl Core {
             incarnation,
             remedy: format!("if its old data is lost: sunstar ctl member replace {node}"),
         };
-        let map = self.shared_map();
+        let map = self.cached_shard_map();
         let sample = self.admin_state().last_sample.clone();
         let config = &self.node.config;
+        let master_status = sample.shard_master_status.as_deref();
         NodeReport {
             node: config.node,
             cluster: format!("{:016x}", config.cluster.0),
@@ -179,38 +183,35 @@ impl Core {
             removed: map.node(config.node).is_none(),
             stalls: cores.iter().map(|core| core.stalls).sum(),
             stall_max_ms: cores.iter().map(|core| core.stall_max_ms).max().unwrap_or(0),
-            peers: self.peer_reports().collect(),
+            peers: self.peer_status_reports().collect(),
             refused: self.peering.incarnations().refused(self.now).map(refused).collect(),
             redirects_redis: config.resp.as_ref().is_some_and(RespConfig::redirects_clients),
             security: self.security_report(&cores),
-            keys: KeyPlacementReport::new(
-                &map,
-                sample.load_forecast,
-                sample.master_response.as_deref(),
-            ),
-            outlook: sample.master_response.clone(),
-            awaits_gathering: self.reactor.awaits_slot_concentration(),
+            keys: KeyPlacementReport::new(&map, sample.load_forecast, master_status),
+            outlook: sample.shard_master_status.clone(),
+            awaits_gathering: self.reactor.awaits_initial_slot_layout(),
             map,
             cores,
         }
     }
 
     fn cluster_health(&mut self) -> ClusterHealth {
-        let (map, sample) = (self.shared_map(), self.admin_state().last_sample.clone());
-        let peers = self.peer_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
+        let (map, sample) = (self.cached_shard_map(), self.admin_state().last_sample.clone());
+        let peers =
+            self.peer_status_reports().map(|peer| (peer, self.peering.digest_of(peer.node)));
         ClusterHealth {
             node: self.node.config.node,
             cluster: self.node.config.cluster,
             wall_time: self.node.clock.wall_time(self.now),
             map,
-            own_digest: sample.digest.clone(),
-            master_response: sample.master_response.clone(),
+            own_health_digest: sample.health_digest.clone(),
+            shard_master_status: sample.shard_master_status.clone(),
             peers: peers.collect(),
             is_complete: !self.peering.awaits_digests(),
         }
     }
 
-    fn peer_reports(&self) -> impl Iterator<Item = PeerReport> {
+    fn peer_status_reports(&self) -> impl Iterator<Item = PeerReport> {
         self.peering.nodes().iter().map(|(&node, peer)| PeerReport {
             node,
             up: peer.up,
@@ -225,13 +226,13 @@ impl Core {
         })
     }
 
-    fn shared_map(&mut self) -> Arc<ShardMap> {
+    fn cached_shard_map(&mut self) -> Arc<ShardMap> {
         let map = self.peering.map().clone();
-        self.admin_state().shared_map(&map)
+        self.admin_state().cached_shard_map(&map)
     }
 
-    /// Returns `node`'s accepted and rejected incarnations (data directory IDs), after accepting `accept`, if given.
-    fn member_identity(&mut self, node: NodeId, accept: Option<Incarnation>) -> IdentityResult {
+    /// Accepts the data directory ID `accept` for `node`, if given. Returns the node's accepted and rejected IDs.
+    fn member_identity(&mut self, node: NodeId, accept: Option<Incarnation>) -> NodeIdentityResult {
         if let Some(incarnation) = accept {
             let time = (self.now, self.node.clock.wall_time(self.now));
             let mut peers_file = PeersFile(&self.node.config.data_dir);

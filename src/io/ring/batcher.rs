@@ -19,20 +19,20 @@ use sunstar_raft::hosting::RoundTime;
 
 use crate::system::WaitParams;
 
-/// Under high load, a client that sends within this time of a reply is assumed to have waited for it.
-const THINK_TIME_MAX: Micros = Micros::from_millis(2);
+/// Under high load, a client whose next request follows a reply within this time is assumed to wait for replies.
+const REPLY_TO_REQUEST_GAP_MAX: Micros = Micros::from_millis(2);
 /// The `closed_loop_score` at which a client is assumed to send right after each reply; half the maximum score.
-const CLOSED_LOOP_THRESHOLD: u8 = 8;
+const CLOSED_LOOP_SCORE_MIN: u8 = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct RequestPattern {
+pub(super) struct ClientRequestTiming {
     /// The confidence that the client is closed-loop (sends a request right after each reply). It rises when the gap
-    /// after a reply is shorter than the request's latency, or than `THINK_TIME_MAX` under high load. It falls when the
+    /// after a reply is shorter than the request's latency, or than `REPLY_TO_REQUEST_GAP_MAX` under high load. It falls when the
     /// client pauses or sends without waiting for a reply.
     closed_loop_score: u8,
     last_request_at: Time,
-    /// The time and `ReplyBatch` number of the last reply, until the client's next request.
-    last_reply: Option<(Time, u64)>,
+    /// When the client's last reply was sent, and in which `ReplyBatch`. Cleared when its next request arrives.
+    last_reply_time_and_batch: Option<(Time, u64)>,
     /// The last two replication rounds with a request from this client, newest first.
     rounds: [Option<u64>; 2],
 }
@@ -41,7 +41,7 @@ pub(super) struct RequestPattern {
 #[derive(Debug)]
 pub(super) struct RequestBatcher<C> {
     delayed_requests: DelayedRequests<C>,
-    /// The replication round being collected, timed from its first request.
+    /// The requests that are being collected to be replicated together. Their wait counts from the first one.
     next_round: ReplicationRound,
     /// Whether the next replication round has a request that must not be delayed.
     has_urgent_request: bool,
@@ -59,22 +59,22 @@ pub(super) struct RequestBatcher<C> {
 pub(super) struct DelayedRequests<C> {
     /// The concatenated requests. Each is word-aligned, as frames must be.
     bytes: AlignedBuf,
-    lengths: Vec<(C, usize)>,
+    clients_and_request_lengths: Vec<(C, usize)>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct ReplicationRound {
-    number: u64,
+    sequence_number: u64,
     started_at: Time,
     client_count: u32,
 }
 
-/// Replies sent at about the same time, tracked so that their clients' next requests can be batched.
+/// Replies sent together. Their clients will likely send again together, so those requests can be batched.
 #[derive(Debug, Default)]
 struct ReplyBatch {
-    number: u64,
+    sequence_number: u64,
     /// The number of clients that got these replies and are expected to send another request before `deadline`.
-    awaited_clients: u32,
+    awaited_client_count: u32,
     deadline: Time,
 }
 
@@ -82,7 +82,7 @@ impl<C: Copy> RequestBatcher<C> {
     pub(super) fn new() -> Self {
         Self {
             delayed_requests: DelayedRequests::default(),
-            next_round: ReplicationRound { number: 1, ..ReplicationRound::default() },
+            next_round: ReplicationRound { sequence_number: 1, ..ReplicationRound::default() },
             has_urgent_request: false,
             in_flight_round: ReplicationRound::default(),
             reply_batch: ReplyBatch::default(),
@@ -93,22 +93,24 @@ impl<C: Copy> RequestBatcher<C> {
     }
 
     /// Records that a reply is being sent to a client.
-    pub(super) fn record_reply(&mut self, now: Time, pattern: &mut RequestPattern) {
+    pub(super) fn record_reply(&mut self, now: Time, pattern: &mut ClientRequestTiming) {
         let round = &mut self.in_flight_round;
-        if pattern.rounds.iter_mut().any(|its| its.take_if(|its| *its == round.number).is_some()) {
+        let number = round.sequence_number;
+        if pattern.rounds.iter_mut().any(|its| its.take_if(|its| *its == number).is_some()) {
             round.client_count -= 1;
             self.replication_time.note(now.since(round.started_at));
-        } else if pattern.last_reply.is_none() {
+        } else if pattern.last_reply_time_and_batch.is_none() {
             self.replication_time.note(now.since(pattern.last_request_at));
         }
-        if pattern.last_reply.is_none() {
-            if self.reply_batch.awaited_clients == 0 || now >= self.reply_batch.deadline {
+        if pattern.last_reply_time_and_batch.is_none() {
+            if self.reply_batch.awaited_client_count == 0 || now >= self.reply_batch.deadline {
                 let deadline = now + Micros(self.replication_time.get().0 / 2);
-                let number = self.reply_batch.number + 1;
-                self.reply_batch = ReplyBatch { number, awaited_clients: 0, deadline };
+                let sequence_number = self.reply_batch.sequence_number + 1;
+                self.reply_batch =
+                    ReplyBatch { sequence_number, awaited_client_count: 0, deadline };
             }
-            self.reply_batch.awaited_clients += u32::from(pattern.is_closed_loop());
-            pattern.last_reply = Some((now, self.reply_batch.number));
+            self.reply_batch.awaited_client_count += u32::from(pattern.is_closed_loop());
+            pattern.last_reply_time_and_batch = Some((now, self.reply_batch.sequence_number));
         }
     }
 
@@ -118,11 +120,11 @@ impl<C: Copy> RequestBatcher<C> {
         &mut self,
         now: Time,
         client: C,
-        pattern: &mut RequestPattern,
+        pattern: &mut ClientRequestTiming,
         request: &[u8],
     ) -> bool {
         // Use a lower load threshold for delaying a pipelining client, which is waiting for a reply anyway.
-        let per_round = if pattern.last_reply.is_none() { 1 } else { 2 };
+        let per_round = if pattern.last_reply_time_and_batch.is_none() { 1 } else { 2 };
         self.record_request(now, pattern);
         let is_high_load = self.is_high_load(per_round);
         let fits = self.delayed_requests.bytes.len() + request.len() <= RoundTime::BYTES_MAX;
@@ -134,14 +136,14 @@ impl<C: Copy> RequestBatcher<C> {
         !self.has_urgent_request
     }
 
-    /// Starts the next replication round if it is due, after a turn's input. If this returns `true`, the caller must
-    /// serve the delayed requests.
-    pub(super) fn try_start_round(&mut self, now: Time) -> bool {
+    /// Starts replicating the next batch of delayed requests if it is due. Call this after an event-loop turn has read
+    /// its input. If it returns `true`, the caller must serve those requests.
+    pub(super) fn start_round_if_due(&mut self, now: Time) -> bool {
         let begins = self.next_round.client_count > 0 && self.deadline() <= now;
         if begins {
             self.in_flight_round = ReplicationRound { started_at: now, ..self.next_round };
-            let number = self.next_round.number + 1;
-            self.next_round = ReplicationRound { number, ..ReplicationRound::default() };
+            let sequence_number = self.next_round.sequence_number + 1;
+            self.next_round = ReplicationRound { sequence_number, ..ReplicationRound::default() };
             self.has_urgent_request = false;
         }
         begins
@@ -153,31 +155,31 @@ impl<C: Copy> RequestBatcher<C> {
 
     /// Returns the event loop's wait parameters while requests are expected or delayed.
     pub(super) fn wait_params(&self, now: Time) -> Option<WaitParams> {
-        let ReplyBatch { awaited_clients, deadline, .. } = self.reply_batch;
+        let ReplyBatch { awaited_client_count, deadline, .. } = self.reply_batch;
         // Wake only when all expected requests have arrived, since replication waits for them anyway.
-        let expects_many = awaited_clients > 1
+        let expects_many = awaited_client_count > 1
             && deadline > now
             && self.in_flight_round.client_count == 0
             && self.replication_time.is_short();
-        let min_events = if expects_many { awaited_clients } else { 1 };
+        let min_events = if expects_many { awaited_client_count } else { 1 };
         let due = (self.next_round.client_count > 0)
             .then(|| self.deadline())
             .or(expects_many.then_some(deadline))?;
         Some(WaitParams { min_events, timeout: due.since(now) })
     }
 
-    fn record_request(&mut self, now: Time, pattern: &mut RequestPattern) {
+    fn record_request(&mut self, now: Time, pattern: &mut ClientRequestTiming) {
         // Count a client's frames as one request if they arrive at the same time.
         let is_new = pattern.last_request_at != now;
-        if let Some((at, batch)) = pattern.last_reply.take() {
-            self.reply_batch.awaited_clients -=
-                u32::from(batch == self.reply_batch.number && pattern.is_closed_loop());
+        if let Some((at, batch)) = pattern.last_reply_time_and_batch.take() {
+            self.reply_batch.awaited_client_count -=
+                u32::from(batch == self.reply_batch.sequence_number && pattern.is_closed_loop());
             let think_time = now.since(at);
             let is_prompt = think_time <= at.since(pattern.last_request_at)
-                || think_time <= THINK_TIME_MAX && self.is_high_load(2);
+                || think_time <= REPLY_TO_REQUEST_GAP_MAX && self.is_high_load(2);
             let step = if is_prompt { 1 } else { -1 };
             let score = pattern.closed_loop_score.saturating_add_signed(step);
-            pattern.closed_loop_score = score.min(2 * CLOSED_LOOP_THRESHOLD);
+            pattern.closed_loop_score = score.min(2 * CLOSED_LOOP_SCORE_MIN);
         } else if is_new {
             pattern.closed_loop_score /= 2;
         }
@@ -185,8 +187,8 @@ impl<C: Copy> RequestBatcher<C> {
             self.request_interval.note(now.since(self.last_request_at));
             (self.last_request_at, pattern.last_request_at) = (now, now);
         }
-        if pattern.rounds[0] != Some(self.next_round.number) {
-            pattern.rounds = [Some(self.next_round.number), pattern.rounds[0]];
+        if pattern.rounds[0] != Some(self.next_round.sequence_number) {
+            pattern.rounds = [Some(self.next_round.sequence_number), pattern.rounds[0]];
             if self.next_round.client_count == 0 {
                 self.next_round.started_at = now;
             }
@@ -197,7 +199,7 @@ impl<C: Copy> RequestBatcher<C> {
     /// Returns when the next replication round starts if no further event occurs.
     fn deadline(&self) -> Time {
         let latest = self.next_round.started_at + RoundTime::HOLD_MAX;
-        match (self.in_flight_round.client_count, self.reply_batch.awaited_clients) {
+        match (self.in_flight_round.client_count, self.reply_batch.awaited_client_count) {
             _ if self.has_urgent_request || !self.replication_time.is_short() => Time(0),
             (0, 0) => Time(0),
             (0, _) => latest.min(self.reply_batch.deadline),
@@ -213,27 +215,27 @@ impl<C: Copy> RequestBatcher<C> {
     }
 }
 
-impl RequestPattern {
+impl ClientRequestTiming {
     const fn is_closed_loop(&self) -> bool {
-        self.closed_loop_score >= CLOSED_LOOP_THRESHOLD
+        self.closed_loop_score >= CLOSED_LOOP_SCORE_MIN
     }
 }
 
 impl<C> Default for DelayedRequests<C> {
     fn default() -> Self {
-        Self { bytes: AlignedBuf::new(), lengths: Vec::new() }
+        Self { bytes: AlignedBuf::new(), clients_and_request_lengths: Vec::new() }
     }
 }
 
 impl<C: Copy> DelayedRequests<C> {
     pub(super) fn is_empty(&self) -> bool {
-        self.lengths.is_empty()
+        self.clients_and_request_lengths.is_empty()
     }
 
     /// Passes each request to `serve` and clears the queue, keeping its allocation.
     pub(super) fn drain(&mut self, mut serve: impl FnMut(C, &[u8])) {
         let mut start = 0;
-        for (client, length) in self.lengths.drain(..) {
+        for (client, length) in self.clients_and_request_lengths.drain(..) {
             serve(client, &self.bytes[start..][..length]);
             start += length.next_multiple_of(size_of::<u64>());
         }
@@ -243,7 +245,7 @@ impl<C: Copy> DelayedRequests<C> {
     fn push(&mut self, client: C, request: &[u8]) {
         self.bytes.extend_from_slice(request);
         self.bytes.pad_to_word();
-        self.lengths.push((client, request.len()));
+        self.clients_and_request_lengths.push((client, request.len()));
     }
 }
 

@@ -26,7 +26,7 @@ use super::role::Role;
 const CLIENT_BUFFER_LIMIT_MIN: u64 = 32 << 20;
 
 /// The total unsent bytes allowed on peer links. Above it, each link is limited to an equal share.
-const LINK_BYTES_MAX: usize = 256 << 20;
+const PEER_UNSENT_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct BufferTotals {
@@ -57,8 +57,8 @@ impl BufferTotals {
     }
 
     /// Whether a link with `waiting` unsent bytes is over its share, if the core has `links` links.
-    pub(super) fn is_link_full(&self, waiting: usize, links: usize) -> bool {
-        self.peer_bytes() > LINK_BYTES_MAX && waiting > LINK_BYTES_MAX / links.max(1)
+    pub(super) fn is_peer_buffer_over_share(&self, waiting: usize, links: usize) -> bool {
+        self.peer_bytes() > PEER_UNSENT_BYTES_MAX && waiting > PEER_UNSENT_BYTES_MAX / links.max(1)
     }
 }
 
@@ -105,10 +105,10 @@ mod tests {
     fn link_keeps_its_share_when_other_links_are_full() {
         let buffers = BufferTotals::default();
         let mut slow = buffers.track_connection(Role::Peer);
-        assert!(!buffers.is_link_full(LINK_BYTES_MAX, 4));
-        slow.set(LINK_BYTES_MAX + 1);
-        assert!(buffers.is_link_full(LINK_BYTES_MAX + 1, 4));
-        assert!(!buffers.is_link_full(LINK_BYTES_MAX / 4, 4));
+        assert!(!buffers.is_peer_buffer_over_share(PEER_UNSENT_BYTES_MAX, 4));
+        slow.set(PEER_UNSENT_BYTES_MAX + 1);
+        assert!(buffers.is_peer_buffer_over_share(PEER_UNSENT_BYTES_MAX + 1, 4));
+        assert!(!buffers.is_peer_buffer_over_share(PEER_UNSENT_BYTES_MAX / 4, 4));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::Shutdown;
 
 use sunstar_client::Credentials;
-use sunstar_peering::Ending;
+use sunstar_peering::PeerCloseReason;
 use sunstar_resp::NativeClient;
 use sunstar_wire::frame::Frame;
 use sunstar_wire::handshake::ClientHello;
@@ -24,18 +24,18 @@ impl Core {
         let skipped_port =
             (!self.node.startup_reporter.progress.is_loaded()).then_some(Port::Admin);
         let budget = self.descriptor_budget();
-        let keep = |port, DetachedSocket { stream, fd_permit, .. }: &mut DetachedSocket| {
+        let keep = |port, DetachedSocket { stream, fd_reservation, .. }: &mut DetachedSocket| {
             let within_budget = budget.allows_socket(port, stream);
             if within_budget && matches!(port, Port::Client | Port::Resp) {
-                *fd_permit = self.node.fd_permits.try_acquire(1, budget);
+                *fd_reservation = self.node.fd_reservations.try_acquire(1, budget);
             }
             // Do not enforce the client limit on the native port yet: the handshake may reveal another node, which is
             // exempt.
             let refusal = match port {
                 Port::Client if !within_budget => {
-                    self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()))
+                    self.peering.client_hello_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()))
                 }
-                Port::Resp if fd_permit.is_none() => {
+                Port::Resp if fd_reservation.is_none() => {
                     format!("-ERR {TOO_MANY_CLIENTS}\r\n").into_bytes()
                 }
                 _ => return within_budget,
@@ -54,7 +54,8 @@ impl Core {
                 }
                 // Distribute connections only once all cores are loaded, because a loading core would not answer them.
                 Port::Resp if skipped_port.is_none() => {
-                    self.balancer.next_core(self.peering.map(), config.node, config.core_count())
+                    let map = self.peering.map();
+                    self.connection_balancer.next_core(map, config.node, config.core_count())
                 }
                 _ => self.id,
             };
@@ -67,10 +68,10 @@ impl Core {
     }
 
     pub(super) fn start_handshake(&mut self, detached: DetachedSocket, port: Port) {
-        let is_unidentified = detached.fd_permit.is_none();
+        let is_unidentified = detached.fd_reservation.is_none();
         let Some(token) = self.sockets.insert(detached, Role::Arriving(port)) else { return };
         if is_unidentified {
-            self.track_unidentified(token, port);
+            self.track_conn_without_fd_reservation(token, port);
         }
         if let Some(oldest) = self.auth.handshakes.begin(token, self.auth.security.handshakes_max) {
             self.abort_handshake(oldest, &CloseReason::HandshakeLimit);
@@ -81,9 +82,9 @@ impl Core {
         }
     }
 
-    /// Tracks a connection that has no file descriptor reservation. If too many such connections are still in their
-    /// handshake, closes the oldest.
-    fn track_unidentified(&mut self, token: Token, port: Port) {
+    /// Tracks a new connection that does not count against the file descriptor budget yet. If too many of these are
+    /// still in their handshake, closes the oldest.
+    fn track_conn_without_fd_reservation(&mut self, token: Token, port: Port) {
         let budget = self.descriptor_budget();
         let is_silent = |token| self.auth.handshakes.contains(token);
         if let Some(oldest) = self.unidentified_sockets.add(token, port, budget, is_silent) {
@@ -137,17 +138,17 @@ impl Core {
         self.sockets.detach(token, rest)
     }
 
-    /// Handles a native client's first frame, and moves its socket to the core that it names.
-    /// `rest` is what was read after the frame.
+    /// Handles a native client's handshake, and hands its socket to the core of the group that it names, if any.
+    /// `rest` holds the bytes that were read after the handshake.
     pub(super) fn handle_client_hello(
         &mut self,
         token: Token,
         frame: &Frame<'_>,
         rest: &[u8],
-    ) -> Result<(), Ending> {
+    ) -> Result<(), PeerCloseReason> {
         let home = self.peering.handle_client_hello(frame).inspect_err(|cause| {
-            if let Ending::Refused(reason) = cause {
-                self.send(token, self.peering.client_reply(self.id, Some(reason.clone())));
+            if let PeerCloseReason::Refused(reason) = cause {
+                self.send(token, self.peering.client_hello_reply(self.id, Some(reason.clone())));
             }
         })?;
         let credentials = ClientHello::credentials(frame)
@@ -173,21 +174,22 @@ impl Core {
         // claims to be a node fails to log in.
         let (node_user, _) = self.auth.acl.borrow().node_credentials();
         let is_node = credentials.is_some_and(|it| it.parts().0 == node_user);
-        handed.fd_permit.take_if(|_| is_node);
-        let within_budget = is_node || handed.fd_permit.is_some();
+        handed.fd_reservation.take_if(|_| is_node);
+        let within_budget = is_node || handed.fd_reservation.is_some();
         let Some(token) = self.sockets.insert(handed, Role::Client) else { return };
         if !within_budget {
-            self.send(token, self.peering.client_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned())));
+            let reply = self.peering.client_hello_reply(self.id, Some(TOO_MANY_CLIENTS.to_owned()));
+            self.send(token, reply);
             return self.close_over_fd_limit(token);
         }
         match self.log_in(credentials, address, "native") {
             Ok(login) => {
                 let client = NativeClient::new(&self.auth.acl.borrow(), login, address);
                 self.auth.client_logins.insert(token, client);
-                self.send(token, self.peering.client_reply(self.id, None));
+                self.send(token, self.peering.client_hello_reply(self.id, None));
             }
             Err(error) => {
-                self.send(token, self.peering.client_reply(self.id, Some(error.to_string())));
+                self.send(token, self.peering.client_hello_reply(self.id, Some(error.to_string())));
                 self.close(token, &CloseReason::LoginFailed(error));
             }
         }
@@ -198,7 +200,7 @@ impl Core {
         while let Some(token) = self.client_deadlines.pop_due(self.now) {
             match self.sockets.get(token).map(|it| (it.role, it.reported_eof.is_some())) {
                 Some((Role::Arriving(_) | Role::ClientGreeting | Role::Parted, _)) => {
-                    self.abort_handshake(token, &Ending::HandshakeTimeout.into());
+                    self.abort_handshake(token, &PeerCloseReason::HandshakeTimeout.into());
                 }
                 Some((Role::Client, true)) => self.update_socket_output(token, |socket| {
                     socket.pending_replies = 0;

@@ -4,8 +4,8 @@ use sunstar_base::{Micros, Time};
 use sunstar_placement::ShardMap;
 
 /// The minimum duration and event-loop turns per measurement. Reading the kernel's counter costs as much as a turn.
-const SAMPLE_TIME_MIN: Micros = Micros::from_millis(100);
-const SAMPLE_TURNS_MIN: u64 = 64;
+const SAMPLE_DURATION_MIN: Micros = Micros::from_millis(100);
+const LOOP_TURNS_PER_SAMPLE_MIN: u64 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct CpuContention {
@@ -15,24 +15,25 @@ pub(super) struct CpuContention {
     /// The thread's total run-queue wait at the start of the measurement, if known.
     cpu_wait_at_start: Option<Micros>,
     /// Caches, for one map epoch, whether more than one group owns slots.
-    slots_span_groups: Option<(u64, bool)>,
+    has_several_owner_groups: Option<(u64, bool)>,
 }
 
 impl CpuContention {
-    /// Ends a measurement if it is long enough, and returns the run-queue wait per event-loop turn. `queued` reads the
-    /// thread's total wait.
+    /// Returns the thread's mean wait for a CPU per event-loop turn, once it has been sampled long enough. `queued`
+    /// reads the thread's total time in the kernel's run queue.
     ///
-    /// The wait is reported as zero while one group owns all slots, because each gateway then batches its commands anyway.
+    /// The result sets a batching delay. It is zero while one group owns all slots, as gateways then batch anyway.
     pub(super) fn maybe_measure(
         &mut self,
         now: Time,
         map: &ShardMap,
         queued: impl FnOnce() -> Option<Micros>,
     ) -> Option<Micros> {
-        if self.loop_turns < SAMPLE_TURNS_MIN || now.since(self.started_at) < SAMPLE_TIME_MIN {
+        let elapsed = || now.since(self.started_at);
+        if self.loop_turns < LOOP_TURNS_PER_SAMPLE_MIN || elapsed() < SAMPLE_DURATION_MIN {
             return None;
         }
-        let queued = self.slots_span_groups(map).then(queued).flatten();
+        let queued = self.has_several_owner_groups(map).then(queued).flatten();
         Some(self.end_measurement(now, queued))
     }
 
@@ -43,9 +44,10 @@ impl CpuContention {
         Micros(waited / turns)
     }
 
-    fn slots_span_groups(&mut self, map: &ShardMap) -> bool {
-        self.slots_span_groups.take_if(|(epoch, _)| *epoch != map.epoch);
-        self.slots_span_groups.get_or_insert_with(|| (map.epoch, map.owning_groups().len() > 1)).1
+    fn has_several_owner_groups(&mut self, map: &ShardMap) -> bool {
+        let cached = &mut self.has_several_owner_groups;
+        cached.take_if(|(epoch, _)| *epoch != map.epoch);
+        cached.get_or_insert_with(|| (map.epoch, map.owning_groups().len() > 1)).1
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use rustix::process::{Resource, getrlimit};
 use sunstar_base::{AlignedBuf, CoreId, Time, UserTable};
-use sunstar_peering::{Deadlines, Incarnations, Peering, Settings};
+use sunstar_peering::{HandshakeDeadlines, PeerIncarnationTable, Peering, Settings};
 use sunstar_reactor::map_bytes::encode_map;
-use sunstar_reactor::{Effects, Input, MapWrite, Reactor};
+use sunstar_reactor::{Effects, Input, Reactor, ShardMapWrite};
 
 use super::abandoned_txns::AbandonedTxnDetector;
 use super::admin_state::AdminState;
@@ -21,14 +21,14 @@ use super::descriptors::{ClusterSize, FdBudget, UnidentifiedSockets};
 use super::dialling::Dialler;
 use super::keeper::BackgroundWriter;
 use super::listeners::{Acceptor, Listeners};
-use super::mesh::Mesh;
+use super::mesh::CoreMesh;
 use super::metric_counters::MetricCounters;
-use super::purge_policy::PurgePolicy;
+use super::purge_policy::MemoryPurgePolicy;
 use super::rdb_downloads::RdbDownload;
 use super::replaying::ReplayState;
 use super::resp_listener::RespListener;
 use super::role::Role;
-use super::shared::NodeShared;
+use super::shared::StateSharedByCores;
 use super::sockets::{Sockets, Token};
 use super::stop_progress::StopProgress;
 use super::ticks::TickTimer;
@@ -42,12 +42,12 @@ const SOCKET_READ_BYTES: usize = 1 << 20;
 
 pub(crate) struct Core {
     pub(super) id: CoreId,
-    pub(super) node: Arc<NodeShared>,
+    pub(super) node: Arc<StateSharedByCores>,
     /// The core's current time. Never earlier than the arrival of any processed input.
     pub(super) now: Time,
     /// What to add to `now` to get the wall clock, as this core knows it.
     pub(super) wall_clock_offset: u64,
-    pub(super) ticks: TickTimer,
+    pub(super) tick_timer: TickTimer,
     pub(super) metrics: MetricCounters,
     /// Measures waiting for a CPU. `None` if the core has a dedicated CPU or is the only core.
     pub(super) cpu_contention: Option<CpuContention>,
@@ -57,14 +57,14 @@ pub(crate) struct Core {
     pub(super) reactor_has_input: bool,
     /// The cached time of the reactor's next timer, valid until the reactor receives input. Many event-loop turns only
     /// queue a request and need not recompute it.
-    pub(super) reactor_deadline: Time,
+    pub(super) next_reactor_timer_at: Time,
     pub(super) peering: Peering<Token>,
-    /// The gateway for Redis clients. On a node without Redis ports, it is created only when an abandoned transaction
-    /// is detected.
+    /// The gateway for Redis clients. A node without Redis ports creates one only when it needs it to finish a
+    /// transaction that its coordinator has abandoned.
     pub(super) resp: Option<Box<RespListener>>,
     pub(super) abandoned_txn_detector: AbandonedTxnDetector,
     pub(super) rdb_downloads: Vec<RdbDownload>,
-    pub(super) purge_policy: PurgePolicy,
+    pub(super) memory_purge_policy: MemoryPurgePolicy,
     pub(super) batcher: RequestBatcher<(Token, Role)>,
     /// The log replay state; `None` once all cores have applied their logs.
     pub(super) replay_state: Option<ReplayState>,
@@ -72,25 +72,25 @@ pub(crate) struct Core {
     pub(super) auth: AuthState,
 
     pub(super) ring: Ring,
-    pub(super) mesh: Mesh,
+    pub(super) mesh: CoreMesh,
     pub(super) disk: Disk,
     pub(super) acceptor: Acceptor,
-    pub(super) balancer: ConnectionBalancer,
+    pub(super) connection_balancer: ConnectionBalancer,
     pub(super) dialler: Dialler,
     pub(super) sockets: Sockets,
     pub(super) unidentified_sockets: UnidentifiedSockets<Token>,
     /// The maximum total bytes buffered for client connections.
     pub(super) client_bytes_max: usize,
     /// The deadlines by which clients must finish their handshake or disconnect.
-    pub(super) client_deadlines: Deadlines<Token>,
+    pub(super) client_deadlines: HandshakeDeadlines<Token>,
     /// Persists the shard map. On core 0 only, like `users_writer`.
-    pub(super) map_writer: Option<BackgroundWriter<MapWrite>>,
+    pub(super) map_writer: Option<BackgroundWriter<ShardMapWrite>>,
     pub(super) users_writer: Option<BackgroundWriter<UserTable>>,
     /// Pending admin queries. Only on core 0 of a node with an administration port.
     pub(super) admin_state: Option<AdminState>,
 
     // The following buffers are reused across event-loop turns.
-    pub(super) effects: Option<Box<Effects>>,
+    pub(super) reactor_effects: Option<Box<Effects>>,
     pub(super) completions: Vec<Completion>,
     pub(super) read_buffer: AlignedBuf,
     pub(super) plaintext_buffer: AlignedBuf,
@@ -99,10 +99,10 @@ pub(crate) struct Core {
 pub(crate) struct CoreParts {
     pub(crate) reactor: Reactor,
     pub(crate) ring: Ring,
-    pub(crate) mesh: Mesh,
+    pub(crate) mesh: CoreMesh,
     pub(crate) disk: Disk,
     pub(crate) listeners: Listeners,
-    pub(crate) peer_incarnations: Incarnations,
+    pub(crate) peer_incarnations: PeerIncarnationTable,
 }
 
 impl Core {
@@ -110,18 +110,22 @@ impl Core {
     ///
     /// # Errors
     /// If the system refuses a descriptor or a thread.
-    pub(crate) fn new(id: CoreId, node: Arc<NodeShared>, parts: CoreParts) -> io::Result<Self> {
+    pub(crate) fn new(
+        id: CoreId,
+        node: Arc<StateSharedByCores>,
+        parts: CoreParts,
+    ) -> io::Result<Self> {
         let CoreParts { reactor, mut ring, mesh, disk, listeners, peer_incarnations } = parts;
         let (config, notifier) = (&node.config, node.notifier(id));
         let map = Rc::new(config.shard_map.clone());
         let resp = config.resp.as_ref();
         let settings = Settings {
             cluster: config.cluster,
-            founding_config: config.bootstrap.filter(|_| config.initial_groups > 0),
+            founding_config: config.bootstrap_settings.filter(|_| config.initial_groups > 0),
             node: config.node,
             incarnation: node.superblock.incarnation,
             core: id,
-            smp: config.core_count(),
+            core_count: config.core_count(),
             election_timeout: config.election_timeout,
             resp_address: resp.and_then(RespConfig::advertised_addresses),
             plain_address: resp.and_then(RespConfig::sentinel_addresses),
@@ -131,23 +135,23 @@ impl Core {
         let mut read_buffer = AlignedBuf::new();
         read_buffer.resize(SOCKET_READ_BYTES);
         let auth = AuthState::new(&config.security);
-        let is_recovered = reactor.replay_progress().rest == 0;
+        let is_recovered = reactor.replay_progress().unapplied == 0;
         Ok(Self {
             id,
             now: node.clock.now(),
             wall_clock_offset: node.clock.wall_clock_offset(),
-            ticks: TickTimer::default(),
+            tick_timer: TickTimer::default(),
             metrics: MetricCounters::default(),
             cpu_contention: (config.overprovisioned && config.core_count() > 1)
                 .then(CpuContention::default),
             replay_state: Some(ReplayState::new(node.clock.now(), is_recovered)),
             reactor,
             reactor_has_input: true,
-            reactor_deadline: Time(0),
+            next_reactor_timer_at: Time(0),
             resp: resp.map(|it| Box::new(RespListener::new(&node, it, id.0, map.clone(), &auth))),
             abandoned_txn_detector: AbandonedTxnDetector::default(),
             rdb_downloads: Vec::new(),
-            purge_policy: PurgePolicy::default(),
+            memory_purge_policy: MemoryPurgePolicy::default(),
             peering: Peering::new(node.clock.now(), settings, map, peer_incarnations),
             batcher: RequestBatcher::new(),
             stop_progress: StopProgress::default(),
@@ -163,13 +167,13 @@ impl Core {
             ring,
             mesh,
             disk,
-            balancer: ConnectionBalancer::new(id),
+            connection_balancer: ConnectionBalancer::new(id),
             dialler: Dialler::new(notifier),
             sockets: Sockets::default(),
             unidentified_sockets: UnidentifiedSockets::new(),
             client_bytes_max: client_bytes_max(config.core_memory()),
-            client_deadlines: Deadlines::default(),
-            effects: None,
+            client_deadlines: HandshakeDeadlines::default(),
+            reactor_effects: None,
             completions: Vec::new(),
             read_buffer,
             plaintext_buffer: AlignedBuf::new(),
@@ -185,7 +189,7 @@ impl Core {
             if self.may_exit() {
                 break;
             }
-            self.wait(did_work);
+            self.submit_io_and_wait(did_work);
         }
         self.sockets.close_all(&mut self.ring);
         // Record the log's end position only if no writes are pending, so that the disk cannot delay shutdown.
@@ -202,7 +206,7 @@ impl Core {
         let size = ClusterSize {
             local_cores: config.core_count().into(),
             other_nodes: self.peering.nodes().len() as u64,
-            remote_cores: self.peering.nodes().values().map(|it| cores_of(it.smp)).sum(),
+            remote_cores: self.peering.nodes().values().map(|it| cores_of(it.core_count)).sum(),
             group_count: self.peering.map().groups.len() as u64,
             connects_per_node: self.reactor.cluster_version().rules().relays_hang_ups(),
         };

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The system gives out the lowest free number. A socket is closed at once if its number reaches the *ceiling* of its port,
-//! so the numbers above are always left to more important uses. Clients are also counted, by [`FdPermit`]s, because they
+//! so the numbers above are always left to more important uses. Clients are also counted, by [`FdReservation`]s, because they
 //! must leave room below their ceiling for the connections that will forward their commands.
 
 use std::collections::VecDeque;
@@ -26,7 +26,7 @@ const FILES_PER_NODE: u64 = 8;
 const FILES_PER_CORE: u64 = 12;
 
 /// The connections that the administration port serves at once.
-const ADMIN_CONNECTIONS: u64 = 64;
+const ADMIN_CONNECTION_COUNT: u64 = 64;
 
 /// The descriptors reserved for connections with nodes that are not yet in the shard map.
 const JOINING_NODE_FDS: u64 = 16;
@@ -65,7 +65,7 @@ impl FdBudget {
     pub(super) fn new(limit: u64, size: ClusterSize) -> Self {
         let ClusterSize { local_cores: cores, other_nodes, remote_cores, group_count, .. } = size;
         let spare = limit.saturating_sub(BASE_FDS_PER_NODE + BASE_FDS_PER_CORE * cores);
-        // Count the (core, node) pairs between this node and all others, in both directions.
+        // Count one connection from each local core to each other node, plus one from each remote core to this node.
         let ends = cores * other_nodes + remote_cores;
         // Each node pair has a failure detector connection per direction, and each communicating core pair has a link.
         // A core communicates with its counterpart, and with other cores if groups exchange slots or nodes differ in
@@ -75,7 +75,7 @@ impl FdBudget {
         let direct = cores * remote_cores.min(group_count) + remote_cores * cores.min(group_count);
         let forwards = if size.connects_per_node { direct.min(2 * ends) } else { direct };
         let files = (FILES_PER_NODE + FILES_PER_CORE * cores).min(spare / 4);
-        let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTIONS.min(spare / 16));
+        let (peers, admin) = (links.min(spare / 16), ADMIN_CONNECTION_COUNT.min(spare / 16));
         let shared = spare - files - peers - admin;
         Self {
             peer_fd_limit: limit - files,
@@ -87,7 +87,7 @@ impl FdBudget {
         }
     }
 
-    /// Whether `socket`'s file descriptor number is below the limit for `port`, which keeps others in reserve.
+    /// Whether `socket`'s descriptor number is below the limit for `port`. Higher numbers are kept for other uses.
     pub(super) fn allows_socket(self, port: Port, socket: &impl AsRawFd) -> bool {
         let ceiling = match port {
             Port::Peer => self.peer_fd_limit,
@@ -100,40 +100,40 @@ impl FdBudget {
 
 /// The number of file descriptors reserved for a node's clients, shared by all cores to enforce the limit.
 #[derive(Debug, Default)]
-pub(super) struct FdPermits(Arc<AtomicU64>);
+pub(super) struct FdReservations(Arc<AtomicU64>);
 
 /// A client's reservation of file descriptors, released on drop.
 #[derive(Debug)]
-pub(super) struct FdPermit {
+pub(super) struct FdReservation {
     total_in_use: Arc<AtomicU64>,
     count: u64,
 }
 
-impl FdPermits {
+impl FdReservations {
     /// Reserves `count` descriptors. Returns `None` if that would exceed the client budget.
-    pub(super) fn try_acquire(&self, count: u64, budget: FdBudget) -> Option<FdPermit> {
+    pub(super) fn try_acquire(&self, count: u64, budget: FdBudget) -> Option<FdReservation> {
         let before = self.0.fetch_add(count, Ordering::Relaxed);
-        let permit = FdPermit { total_in_use: self.0.clone(), count };
+        let permit = FdReservation { total_in_use: self.0.clone(), count };
         (before + count <= budget.clients_max).then_some(permit)
     }
 }
 
-impl Drop for FdPermit {
+impl Drop for FdReservation {
     fn drop(&mut self) {
         self.total_in_use.fetch_sub(self.count, Ordering::Relaxed);
     }
 }
 
-/// A core's recent connections that were accepted without a descriptor permit, because they may come from another node.
-/// `S` identifies a socket.
+/// A core's new connections that may be from other nodes, and so were accepted without counting against the clients'
+/// share of file descriptors. `S` identifies a socket.
 pub(super) struct UnidentifiedSockets<S> {
-    at_peer_port: VecDeque<S>,
-    at_client_port: VecDeque<S>,
+    peer_port_sockets: VecDeque<S>,
+    client_port_sockets: VecDeque<S>,
 }
 
 impl<S: Copy> UnidentifiedSockets<S> {
     pub(super) const fn new() -> Self {
-        Self { at_peer_port: VecDeque::new(), at_client_port: VecDeque::new() }
+        Self { peer_port_sockets: VecDeque::new(), client_port_sockets: VecDeque::new() }
     }
 
     /// Adds a connection. Over the limit, returns the oldest one that `is_silent`, for the caller to close. Rejecting
@@ -145,10 +145,11 @@ impl<S: Copy> UnidentifiedSockets<S> {
         budget: FdBudget,
         is_silent: impl Fn(S) -> bool,
     ) -> Option<S> {
+        let limit = budget.unidentified_sockets_max;
         // The peer port's limit is not divided among the cores, because only core 0 accepts there.
         let (queue, max) = match port {
-            Port::Peer => (&mut self.at_peer_port, budget.unidentified_sockets_max),
-            _ => (&mut self.at_client_port, budget.unidentified_sockets_max / budget.core_count),
+            Port::Peer => (&mut self.peer_port_sockets, limit),
+            _ => (&mut self.client_port_sockets, limit / budget.core_count),
         };
         while queue.pop_front_if(|oldest| !is_silent(*oldest)).is_some() {}
         queue.push_back(socket);
@@ -194,7 +195,7 @@ mod tests {
 
     #[test]
     fn rejected_or_dropped_permit_reserves_nothing() {
-        let (permits, budget) = (FdPermits::default(), FdBudget::new(400, CLUSTER_SIZE));
+        let (permits, budget) = (FdReservations::default(), FdBudget::new(400, CLUSTER_SIZE));
         let all = permits.try_acquire(budget.clients_max, budget);
         assert!(all.is_some() && permits.try_acquire(1, budget).is_none());
         drop(all);

@@ -7,7 +7,7 @@ use std::sync::mpsc::Receiver;
 use sunstar_base::{ConnectionId, Unreachable};
 use sunstar_peering::DialPurpose;
 
-use crate::system::{Mailbox, Notifier, threads};
+use crate::system::{EventFdNotifier, Mailbox, threads};
 
 /// The component that requested an outbound connection to another node.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
-    pub(super) fn new(notifier: &Arc<Notifier>) -> Self {
+    pub(super) fn new(notifier: &Arc<EventFdNotifier>) -> Self {
         let (lookup_sender, lookup_results) = Mailbox::new(notifier);
         Self { unreachable_addresses: Unreachable::default(), lookup_sender, lookup_results }
     }

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use sunstar_admin::UnappliedSetting;
-use sunstar_peering::Ending;
+use sunstar_peering::PeerCloseReason;
 use sunstar_tls::HANDSHAKE_BYTE;
 use sunstar_wire::frame::{Frame, PROTOCOL_VERSION};
 use sunstar_wire::handshake::{ClientHelloReply, PeerHello, PeerHelloReply};
@@ -85,7 +85,7 @@ impl Core {
             self.apply_security(security);
             let is_ignored = self.auth.acl.borrow().ignores_initial_password();
             if is_ignored && self.auth.security.auth_policy.initial_password != before {
-                UnappliedSetting::password_ignored().log();
+                UnappliedSetting::password_ignored_notice().log();
             }
         }
     }
@@ -93,8 +93,8 @@ impl Core {
     /// Applies reloaded security settings, and closes plaintext connections that are no longer allowed.
     pub(super) fn apply_security(&mut self, security: Arc<Security>) {
         if security.outbound_tls().is_some() {
-            // Reconnect peer links with TLS while the other nodes still accept plaintext. A node that had to close a
-            // plaintext link would treat that as a failure.
+            // Switch outgoing peer connections to TLS now, while the peers still accept plaintext. Otherwise a peer
+            // that later requires TLS would have to close them, and would count that as a failure.
             for token in self.sockets.matching_tokens(|socket| socket.tls.is_none()) {
                 self.peering.redial(self.now, token);
             }
@@ -103,7 +103,7 @@ impl Core {
         let forbids =
             |role: Role| role.port().is_some_and(|port| !security.accepts_plaintext(port));
         for token in self.sockets.matching_tokens(|it| it.tls.is_none() && forbids(it.role)) {
-            self.close(token, &Ending::Superseded.into());
+            self.close(token, &PeerCloseReason::Superseded.into());
         }
         self.auth.acl.borrow_mut().set_login_policy(security.auth_policy);
         self.auth.security = security;

@@ -11,7 +11,7 @@ use sunstar_base::{ClusterId, Micros, Time};
 
 use crate::config::NodeConfig;
 use crate::data_dir::DataDirError;
-use crate::system::{Mailbox, Notifier, Worker, die, is_disk_full};
+use crate::system::{EventFdNotifier, Mailbox, Worker, die, is_disk_full};
 
 /// The delay before retrying a write that failed on a full disk.
 const DISK_FULL_RETRY_DELAY: Micros = Micros::from_secs(1);
@@ -33,7 +33,7 @@ impl<W: Clone + Send + 'static> BackgroundWriter<W> {
         label: &'static str,
         store: fn(&Path, ClusterId, &W) -> Result<(), DataDirError>,
         config: &NodeConfig,
-        notifier: &Arc<Notifier>,
+        notifier: &Arc<EventFdNotifier>,
     ) -> io::Result<Self> {
         let (mailbox, write_results) = Mailbox::new(notifier);
         let (directory, cluster) = (config.data_dir.clone(), config.cluster);

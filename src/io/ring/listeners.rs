@@ -13,7 +13,7 @@ use sunstar_base::{Micros, Time};
 
 use super::socket::DetachedSocket;
 use crate::security::Port;
-use crate::system::{Interest, Notifier, Ring, die, syscall_count};
+use crate::system::{EventFdNotifier, Interest, Ring, die, syscall_count};
 
 /// The tag that identifies the epoll descriptor's I/O completions. No socket uses this value.
 pub(super) const EPOLL_TAG: u64 = Ring::TAG_MAX;
@@ -27,7 +27,7 @@ const WARNING_INTERVAL: Micros = Micros::from_secs(10);
 /// Listening sockets, all non-blocking.
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
-    pub(crate) client: Option<TcpListener>,
+    pub(crate) native_client: Option<TcpListener>,
     pub(crate) resp: Vec<TcpListener>,
     pub(crate) peer: Option<TcpListener>,
     pub(crate) admin: Option<TcpListener>,
@@ -37,7 +37,7 @@ impl Listeners {
     /// Returns the listeners for one core. Only the first call gets the peer and administration ports.
     pub(crate) fn for_next_core(&mut self) -> io::Result<Self> {
         Ok(Self {
-            client: self.client.as_ref().map(TcpListener::try_clone).transpose()?,
+            native_client: self.native_client.as_ref().map(TcpListener::try_clone).transpose()?,
             resp: self.resp.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?,
             peer: self.peer.take(),
             admin: self.admin.take(),
@@ -46,7 +46,7 @@ impl Listeners {
 
     fn all(&self) -> impl Iterator<Item = (Port, &TcpListener)> {
         let ports = [
-            (Port::Client, self.client.as_slice()),
+            (Port::Client, self.native_client.as_slice()),
             (Port::Resp, self.resp.as_slice()),
             (Port::Peer, self.peer.as_slice()),
             (Port::Admin, self.admin.as_slice()),
@@ -83,13 +83,17 @@ impl WarningLimiter {
 }
 
 impl Acceptor {
-    pub(super) fn new(listeners: Listeners, bell: &Notifier, ring: &mut Ring) -> io::Result<Self> {
+    pub(super) fn new(
+        listeners: Listeners,
+        bell: &EventFdNotifier,
+        ring: &mut Ring,
+    ) -> io::Result<Self> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
         let flags = epoll::EventFlags::IN | epoll::EventFlags::ET;
         let add = |fd, tag| epoll::add(&epoll, fd, epoll::EventData::new_u64(tag), flags);
         add(bell.as_fd(), WAKEUP_TAG)?;
         listeners.all().try_for_each(|(_, listener)| add(listener.as_fd(), LISTENER_TAG))?;
-        ring.watch(EPOLL_TAG, &epoll, Interest::Readable);
+        ring.watch_fd(EPOLL_TAG, &epoll, Interest::Readable);
         Ok(Self { epoll, listeners, has_pending: true, warning_limiter: WarningLimiter::default() })
     }
 
@@ -104,7 +108,7 @@ impl Acceptor {
             Err(rustix::io::Errno::INTR) => {}
             Err(error) => die("asking for new connections", &error),
         }
-        ring.watch(EPOLL_TAG, &self.epoll, Interest::Readable);
+        ring.watch_fd(EPOLL_TAG, &self.epoll, Interest::Readable);
     }
 
     pub(super) const fn has_pending(&self) -> bool {

@@ -18,11 +18,11 @@ use sunstar_base::CoreId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 
 use super::mesh_message::MeshMessage;
-use crate::system::{Notifier, Ring};
+use crate::system::{EventFdNotifier, Ring};
 
 /// The shared handle with which any core can wake one particular core.
 pub(crate) struct CoreWaker {
-    pub(super) eventfd: Arc<Notifier>,
+    pub(super) eventfd: Arc<EventFdNotifier>,
     /// The core's `io_uring`, if it supports ring messages, which wake it without a system call. Set before the core
     /// first sleeps.
     ring_fd: OnceLock<OwnedFd>,
@@ -32,7 +32,7 @@ pub(crate) struct CoreWaker {
 
 impl CoreWaker {
     pub(crate) fn new() -> io::Result<Self> {
-        let eventfd = Notifier::new()?;
+        let eventfd = EventFdNotifier::new()?;
         Ok(Self { eventfd, ring_fd: OnceLock::new(), asleep: AtomicBool::new(false) })
     }
 
@@ -49,7 +49,7 @@ impl CoreWaker {
 }
 
 /// One core's endpoints of the message queues to and from all other cores.
-pub(crate) struct Mesh {
+pub(crate) struct CoreMesh {
     own_core: CoreId,
     wakers: Arc<[CoreWaker]>,
     /// The message queues from other cores, indexed by source core; `None` for this core.
@@ -64,10 +64,10 @@ pub(crate) struct Mesh {
 struct RingSender {
     ring: Producer<MeshMessage>,
     /// The messages that did not fit in the ring, oldest first. New messages queue behind them.
-    overflow: VecDeque<MeshMessage>,
+    overflow_queue: VecDeque<MeshMessage>,
     /// Whether the receiving core may need waking, because a message was queued since the last `flush`.
     needs_wake: bool,
-    /// The bytes of client requests and replies in `ring` and `overflow`.
+    /// The bytes of client requests and replies in `ring` and `overflow_queue`.
     queued_bytes: Arc<AtomicUsize>,
 }
 
@@ -89,25 +89,26 @@ fn queued_bytes_max(cores: usize) -> usize {
 }
 
 /// Connects all cores pairwise, and returns each core's endpoints.
-pub(crate) fn connect_cores(wakers: &Arc<[CoreWaker]>) -> Vec<Mesh> {
+pub(crate) fn connect_cores(wakers: &Arc<[CoreWaker]>) -> Vec<CoreMesh> {
     let cores = wakers.len();
-    let mut meshes: Vec<Mesh> = (0..cores).map(|core| Mesh::unconnected(core, wakers)).collect();
+    let mut meshes: Vec<CoreMesh> =
+        (0..cores).map(|core| CoreMesh::new_without_queues(core, wakers)).collect();
     for from in 0..cores {
         for to in (0..cores).filter(|&to| to != from) {
             let (ring, consumer) = RingBuffer::new(ring_capacity(cores));
             let queued_bytes = Arc::new(AtomicUsize::new(0));
             meshes[to].receivers[from] =
                 Some(RingReceiver { ring: consumer, queued_bytes: queued_bytes.clone() });
-            let overflow = VecDeque::new();
-            let sender = RingSender { ring, overflow, needs_wake: false, queued_bytes };
+            let overflow_queue = VecDeque::new();
+            let sender = RingSender { ring, overflow_queue, needs_wake: false, queued_bytes };
             meshes[from].senders[to] = Some(sender);
         }
     }
     meshes
 }
 
-impl Mesh {
-    fn unconnected(core: usize, wakers: &Arc<[CoreWaker]>) -> Self {
+impl CoreMesh {
+    fn new_without_queues(core: usize, wakers: &Arc<[CoreWaker]>) -> Self {
         let cores = wakers.len();
         Self {
             own_core: CoreId(u16::try_from(core).expect("preflight limits the number of cores")),
@@ -157,8 +158,8 @@ impl Mesh {
         }
         for ((sender, waker), core) in self.senders.iter_mut().zip(self.wakers.iter()).zip(0..) {
             let Some(sender) = sender else { continue };
-            sender.push_overflow();
-            self.needs_flush |= !sender.overflow.is_empty();
+            sender.drain_overflow_into_ring();
+            self.needs_flush |= !sender.overflow_queue.is_empty();
             if std::mem::take(&mut sender.needs_wake) {
                 waker.wake(core, ring);
             }
@@ -166,9 +167,10 @@ impl Mesh {
     }
 
     /// Whether the other cores have received all messages from this core.
-    pub(super) fn all_delivered(&self) -> bool {
+    pub(super) fn are_all_messages_delivered(&self) -> bool {
         self.senders.iter().flatten().all(|sender| {
-            sender.overflow.is_empty() && sender.ring.slots() == sender.ring.buffer().capacity()
+            sender.overflow_queue.is_empty()
+                && sender.ring.slots() == sender.ring.buffer().capacity()
         })
     }
 
@@ -212,23 +214,23 @@ impl Mesh {
 impl RingSender {
     fn send(&mut self, message: MeshMessage) {
         self.queued_bytes.fetch_add(message.payload_bytes(), Ordering::Relaxed);
-        if self.overflow.is_empty() {
+        if self.overflow_queue.is_empty() {
             self.push(message);
         } else {
-            self.overflow.push_back(message);
+            self.overflow_queue.push_back(message);
         }
     }
 
     fn push(&mut self, message: MeshMessage) {
         match self.ring.push(message) {
             Ok(()) => self.needs_wake = true,
-            Err(PushError::Full(message)) => self.overflow.push_front(message),
+            Err(PushError::Full(message)) => self.overflow_queue.push_front(message),
         }
     }
 
-    fn push_overflow(&mut self) {
+    fn drain_overflow_into_ring(&mut self) {
         while !self.ring.is_full()
-            && let Some(message) = self.overflow.pop_front()
+            && let Some(message) = self.overflow_queue.pop_front()
         {
             self.push(message);
         }

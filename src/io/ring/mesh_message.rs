@@ -30,29 +30,29 @@ pub(super) enum MeshMessage {
     SecurityUpdate(Arc<Security>),
     /// To core 0: a gateway's change to the user table, with the requesting user.
     EditUsers {
-        ticket: u64,
+        request_id: u64,
         request: Box<(String, Edit)>,
     },
     /// From core 0: the result of a change to the user table.
     UsersEdited {
-        ticket: u64,
+        request_id: u64,
         answer: EditAnswer,
     },
     /// From core 0: the nodes in the preferred zone for leaders.
-    LeaderZone(Vec<NodeId>),
+    LeaderZoneNodes(Vec<NodeId>),
     /// From core 0: a request for this core's status report.
     StatusRequest {
-        ticket: u64,
+        request_id: u64,
         detail: StatusDetail,
     },
     /// To core 0: a core's report for the status.
     Status {
-        ticket: u64,
+        request_id: u64,
         report: Box<CoreReport>,
     },
     /// From core 0: an admin operation, sent to the core that hosts the group.
     AdminRequest {
-        ticket: u64,
+        request_id: u64,
         group: GroupId,
         operation: GroupOperation,
     },
@@ -68,7 +68,7 @@ impl MeshMessage {
         match self {
             Self::ToReactor(CoreMessage::Request { frame, .. }) => frame.len(),
             Self::ToReactor(CoreMessage::Reply { bytes, .. }) => bytes.len(),
-            Self::ToReactor(CoreMessage::LocalReplies(it)) => {
+            Self::ToReactor(CoreMessage::RepliesForGateway(it)) => {
                 it.replies.iter().map(LocalReply::size).sum()
             }
             _ => 0,

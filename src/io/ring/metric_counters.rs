@@ -6,7 +6,7 @@ use rustix::time::{ClockId, clock_gettime};
 use sunstar_acl::DenialReason;
 use sunstar_base::{ConnectionId, Micros};
 use sunstar_metrics::{CoreMetrics, CoreReport, DialTracker, RequestTracker, SecurityReport};
-use sunstar_peering::Ending;
+use sunstar_peering::PeerCloseReason::{MalformedMessage, Refused, UnexpectedFrame};
 use sunstar_resp::Gateway;
 
 use super::core::Core;
@@ -36,9 +36,7 @@ impl MetricCounters {
             CloseReason::TooSlow(_) | CloseReason::BufferLimit(_) => self.dropped_clients += 1,
             CloseReason::ByGateway(cause) if cause.is_buffer_limit() => self.dropped_clients += 1,
             CloseReason::InvalidFrame(_)
-            | CloseReason::ProtocolError(
-                Ending::Wire(_) | Ending::UnexpectedFrame | Ending::Refused(_),
-            ) => {
+            | CloseReason::ProtocolError(MalformedMessage(_) | UnexpectedFrame | Refused(_)) => {
                 self.protocol_errors += 1;
             }
             _ => {}
@@ -84,7 +82,7 @@ impl Core {
             dropped_clients: self.metrics.dropped_clients,
             protocol_errors: self.metrics.protocol_errors,
             denials: self.denial_counts(),
-            native_commands: self.metrics.request_tracker.counts().clone(),
+            native_commands: self.metrics.request_tracker.command_stats().clone(),
             redis_commands: gateway.map(Gateway::totals).unwrap_or_default(),
             txn_stats: gateway.map(Gateway::cross_group_totals).unwrap_or_default(),
             redis_clients: gateway.map_or(0, Gateway::client_count),
@@ -98,7 +96,7 @@ impl Core {
     pub(super) fn security_report(&self, cores: &[CoreReport]) -> SecurityReport {
         let denials = || cores.iter().map(|core| core.meters.denials);
         SecurityReport {
-            open: self.is_unprotected(),
+            open: self.is_exposed_without_password(),
             certificate_expires_at: self.auth.security.tls.as_ref().map(|tls| tls.expires_at),
             failed_logins: denials().map(|it| it.failed_logins).sum(),
             denied_commands: denials().map(|it| it.denied_commands).sum(),
@@ -107,7 +105,7 @@ impl Core {
     }
 
     fn denial_counts(&self) -> SecurityReport {
-        let log = &self.auth.acl.borrow().log;
+        let log = &self.auth.acl.borrow().denial_log;
         SecurityReport {
             failed_logins: log.denial_count(DenialReason::Auth),
             denied_commands: log.denial_count(DenialReason::Command)

@@ -52,6 +52,6 @@ mod waiting;
 
 pub(super) use self::core::{Core, CoreParts};
 pub(super) use listeners::Listeners;
-pub(super) use mesh::{CoreWaker, Mesh, connect_cores};
-pub(super) use shared::NodeShared;
+pub(super) use mesh::{CoreMesh, CoreWaker, connect_cores};
+pub(super) use shared::StateSharedByCores;
 pub(super) use stopping::SHUTDOWN_TIME_MAX;

@@ -16,7 +16,7 @@ use super::mesh_message::MeshMessage;
 use super::role::Role;
 use super::socket::DetachedSocket;
 use super::sockets::Token;
-use crate::data_dir::{PeersFile, record_rival};
+use crate::data_dir::{PeersFile, record_rival_cluster};
 
 /// The maximum unsent bytes on a peer link. Further messages are dropped.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
@@ -31,16 +31,26 @@ impl Core {
                 Output::Broadcast(update) => {
                     self.mesh.broadcast(|| MeshMessage::PeerUpdate(update.clone()));
                 }
-                Output::NodeUp(ReachedNode { node, incarnation, is_first_incarnation, smp }) => {
-                    let is_first = is_first_incarnation;
-                    self.step(Input::NodeUp { node, incarnation, is_first, smp });
+                Output::NodeUp(ReachedNode {
+                    node,
+                    incarnation,
+                    is_first_incarnation,
+                    core_count,
+                }) => {
+                    let is_original_disk = is_first_incarnation;
+                    self.step(Input::NodeUp {
+                        node,
+                        incarnation,
+                        is_first_incarnation: is_original_disk,
+                        core_count,
+                    });
                 }
                 Output::NodeDown(node) => self.step(Input::NodeDown { node }),
                 Output::LinkReset(peer) => self.step(Input::PeerLinkReset { peer }),
                 Output::MapReceived(epoch, bytes) => {
                     self.step(Input::MapReceived { epoch, bytes: &bytes });
                 }
-                Output::RivalCluster(rival) => self.handle_rival_cluster(rival),
+                Output::RivalClusterFound(rival) => self.handle_rival_cluster(rival),
             }
         }
     }
@@ -49,12 +59,12 @@ impl Core {
     /// member. Only the operator may discard data.
     fn handle_rival_cluster(&self, rival: RivalCluster) {
         let RivalCluster { cluster, peer: caller, .. } = rival;
-        if rival.allows_start_over(self.node.is_first_start) {
+        if rival.may_wipe_data_dir(self.node.is_first_start) {
             let cluster = format!("{:016x}", cluster.0);
             tracing::warn!(cluster, %caller, "the cluster exists already: this node starts over as its member");
-            return self.node.stop_for_reset();
+            return self.node.stop_for_data_dir_reset();
         }
-        let error = record_rival(&self.node.config.data_dir, cluster, caller);
+        let error = record_rival_cluster(&self.node.config.data_dir, cluster, caller);
         tracing::error!("{error}");
         // Exit immediately, because a graceful shutdown would keep acknowledging writes.
         std::process::exit(1);
@@ -66,7 +76,8 @@ impl Core {
             return self.handle_peering_output();
         };
         let waiting = self.sockets.get(token).map_or(0, super::socket::Socket::unsent_bytes);
-        let is_full = self.sockets.buffer_totals.is_link_full(waiting, self.peering.link_count());
+        let totals = &self.sockets.buffer_totals;
+        let is_full = totals.is_peer_buffer_over_share(waiting, self.peering.link_count());
         if waiting + bytes.len() <= UNSENT_BYTES_MAX && !is_full {
             self.send(token, bytes);
         }
@@ -76,8 +87,12 @@ impl Core {
     pub(super) fn handle_peer_frame(&mut self, token: Token, frame: &Frame<'_>, rest: &[u8]) {
         self.auth.handshakes.remove(token);
         let time = (self.now, self.node.clock.wall_time(self.now));
-        let inbound =
-            self.peering.on_frame(time, token, frame, &mut PeersFile(&self.node.config.data_dir));
+        let inbound = self.peering.handle_frame(
+            time,
+            token,
+            frame,
+            &mut PeersFile(&self.node.config.data_dir),
+        );
         if self.peering.is_connected(token) {
             self.sockets.set_role(token, Role::Peer);
         }
@@ -136,7 +151,7 @@ impl Core {
         self.handle_peering_output();
     }
 
-    pub(super) fn adopt_map(&mut self, map: Rc<ShardMap>) {
+    pub(super) fn adopt_shard_map(&mut self, map: Rc<ShardMap>) {
         if self.id == CoreId(0) {
             let (epoch, me) = (map.epoch, self.node.config.node);
             tracing::info!(epoch, nodes = map.nodes.len(), "goes by a new shard map");
@@ -144,7 +159,7 @@ impl Core {
                 tracing::warn!(epoch, "this node {REMOVED_MESSAGE}");
             }
         }
-        self.peering.adopt_map(self.now, map);
+        self.peering.adopt_shard_map(self.now, map);
         self.handle_peering_output();
     }
 }

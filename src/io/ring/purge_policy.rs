@@ -6,7 +6,7 @@ use sunstar_base::{Micros, Time};
 const CHECK_INTERVAL: Micros = Micros::from_secs(2);
 
 /// A period counts as idle if the core's busy time is below the period's length divided by this.
-const IDLE_TO_BUSY_RATIO: u64 = 20;
+const IDLE_THRESHOLD_DIVISOR: u64 = 20;
 
 /// Returning free memory to the OS scans all allocator pages, so it runs only after usage has fallen `FREED_BYTES_MIN`
 /// bytes below its peak, or after `PURGE_AFTER_BUSY_TIME` of busy time.
@@ -14,15 +14,15 @@ const FREED_BYTES_MIN: u64 = 4 << 20;
 const PURGE_AFTER_BUSY_TIME: Micros = Micros::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(super) struct PurgePolicy {
+pub(super) struct MemoryPurgePolicy {
     /// The start time of the current measurement period, and the core's total busy time at that start.
     period_start: (Time, Micros),
-    /// The core's peak memory usage and its busy time in non-idle periods, since memory was last returned to the OS.
+    /// Since memory was last returned to the OS: the core's peak memory use, and its busy time outside idle periods.
     peak_bytes: u64,
     busy_micros: u64,
 }
 
-impl PurgePolicy {
+impl MemoryPurgePolicy {
     pub(super) fn is_period_over(&self, now: Time) -> bool {
         now.since(self.period_start.0) >= CHECK_INTERVAL
     }
@@ -32,7 +32,7 @@ impl PurgePolicy {
         let (at, before) = std::mem::replace(&mut self.period_start, (now, busy));
         let work = busy.0.saturating_sub(before.0);
         self.peak_bytes = self.peak_bytes.max(used_bytes);
-        if work >= now.since(at).0 / IDLE_TO_BUSY_RATIO {
+        if work >= now.since(at).0 / IDLE_THRESHOLD_DIVISOR {
             self.busy_micros += work;
             return false;
         }
@@ -50,8 +50,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn purges_once_after_work_or_freeing_and_never_while_busy() {
-        let (mut purging, mut now, mut busy) = (PurgePolicy::default(), Time(0), Micros(0));
+    fn memory_is_purged_once_after_activity_and_never_while_busy() {
+        let (mut purging, mut now, mut busy) = (MemoryPurgePolicy::default(), Time(0), Micros(0));
         let mut period = |work_ms: u64, held_mib: u64| {
             (now, busy) = (now + CHECK_INTERVAL, Micros(busy.0 + 1_000 * work_ms));
             purging.is_due(now, busy, held_mib << 20)

@@ -8,7 +8,7 @@ use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Credentials;
 
 use super::core::Core;
-use super::descriptors::FdPermit;
+use super::descriptors::FdReservation;
 use super::role::CloseReason;
 use super::sockets::Token;
 use crate::rdb_export::{Chunk, RdbExport};
@@ -24,19 +24,19 @@ const KEEPALIVE_INTERVAL: Micros = Micros::from_secs(1);
 const DOWNLOADS_MAX: usize = 8;
 
 /// The descriptors that an export needs for temporary files and its cluster client, excluding connections to groups.
-const EXPORT_DESCRIPTORS: u64 = 8;
+const FDS_PER_EXPORT: u64 = 8;
 
 /// How long a client may read nothing before it is closed, like Redis' `repl-timeout`. The shorter timeout applies when
 /// a new client arrives at the download limit.
 const STALL_TIMEOUT: Micros = Micros::from_secs(60);
-const STALL_TIMEOUT_AT_LIMIT: Micros = Micros::from_secs(2);
+const STALL_TIMEOUT_WHEN_FULL: Micros = Micros::from_secs(2);
 
 /// One client's `SYNC`. It outlives a disconnected client until the file has been created.
 pub(super) struct RdbDownload {
     /// The RDB file being created or sent; `None` while the download is queued.
     export: Option<RdbExport>,
-    /// Reserves descriptors for the export thread, to which the per-port limits do not apply.
-    fd_permit: Option<FdPermit>,
+    /// The file descriptors reserved for the RDB export thread. The ports' connection limits do not cover them.
+    fd_reservation: Option<FdReservation>,
     request_id: u64,
     connection: ConnectionId,
     /// When the last keepalive newline was sent; `None` once the transfer has started.
@@ -53,7 +53,7 @@ struct StallDetector {
 impl StallDetector {
     /// Records the socket's unsent bytes. Nothing is added to a full socket, so any change in its backlog means that
     /// the client is reading.
-    fn record_unsent(&mut self, backlog: usize, now: Time) {
+    fn record_unsent_bytes(&mut self, backlog: usize, now: Time) {
         if std::mem::replace(&mut self.unsent_bytes, backlog) != backlog
             || backlog < UNSENT_BYTES_MAX
         {
@@ -78,7 +78,7 @@ impl Core {
         if self.rdb_downloads.len() >= DOWNLOADS_MAX {
             let is_stalled = |it: &RdbDownload| {
                 !it.is_creating_file()
-                    && it.stall_detector.is_stalled_for(STALL_TIMEOUT_AT_LIMIT, now)
+                    && it.stall_detector.is_stalled_for(STALL_TIMEOUT_WHEN_FULL, now)
             };
             let Some(at) = self.rdb_downloads.iter().position(is_stalled) else {
                 let cause =
@@ -91,7 +91,7 @@ impl Core {
         }
         self.rdb_downloads.push(RdbDownload {
             export: None,
-            fd_permit: None,
+            fd_reservation: None,
             request_id,
             connection,
             last_keepalive_at: Some(now),
@@ -99,12 +99,12 @@ impl Core {
         });
     }
 
-    fn start_export(&self) -> Result<(RdbExport, FdPermit), String> {
+    fn start_export(&self) -> Result<(RdbExport, FdReservation), String> {
         let exporter = self.node.config.rdb_exporter.ok_or("this node makes none")?;
         let source = self.export_source();
-        // Count two descriptors per group, since both ends of a connection may be in this process.
-        let count = EXPORT_DESCRIPTORS + 2 * self.peering.map().owning_groups().len() as u64;
-        let permit = self.node.fd_permits.try_acquire(count, self.descriptor_budget());
+        // The export connects to each group. Count two descriptors for each, since both ends may be in this process.
+        let count = FDS_PER_EXPORT + 2 * self.peering.map().owning_groups().len() as u64;
+        let permit = self.node.fd_reservations.try_acquire(count, self.descriptor_budget());
         let permit = permit.ok_or_else(|| CloseReason::NoDescriptor.to_string())?;
         let export = RdbExport::start(move || exporter(&source));
         Ok((export.map_err(|error| error.to_string())?, permit))
@@ -122,7 +122,7 @@ impl Core {
             nodes,
             credentials: Credentials::new(name, key),
             tls: self.auth.security.outbound_tls().cloned(),
-            users_and_settings: UsersAndSettings::from_users(acl.users(), has_settings),
+            users_and_settings: UsersAndSettings::from_user_table(acl.users(), has_settings),
             backup_rate: self.node.config.backup_rate,
         }
     }
@@ -159,7 +159,7 @@ impl Core {
             let Some(socket) = self.sockets.get(Token(download.connection.0)) else {
                 return (!download.is_creating_file()).then_some(Ok(()));
             };
-            download.stall_detector.record_unsent(socket.unsent_bytes(), self.now);
+            download.stall_detector.record_unsent_bytes(socket.unsent_bytes(), self.now);
             if socket.unsent_bytes() >= UNSENT_BYTES_MAX {
                 if !download.stall_detector.is_stalled_for(STALL_TIMEOUT, self.now) {
                     return None;
@@ -170,7 +170,7 @@ impl Core {
             if download.export.is_none() && !must_wait {
                 match self.start_export() {
                     Ok((export, permit)) => {
-                        (download.export, download.fd_permit) = (Some(export), Some(permit));
+                        (download.export, download.fd_reservation) = (Some(export), Some(permit));
                     }
                     Err(cause) => return Some(Err(cause)),
                 }
@@ -200,7 +200,7 @@ impl Core {
 
     fn finish_export(&mut self, ticket: u64, result: Result<(), String>) {
         let listener = self.resp.as_mut().expect("it has asked");
-        listener.transport.gateway.on_export(ticket, result, self.now);
+        listener.transport.gateway.on_rdb_exported(ticket, result, self.now);
     }
 }
 
@@ -216,7 +216,7 @@ mod tests {
             [(100, 0), (200, 5), (300, 5), (301, full), (360, less), (419, less), (420, less)];
         let stalled = seen.into_iter().filter(|&(seconds, backlog)| {
             let now = Time(seconds * 1_000_000);
-            stall.record_unsent(backlog, now);
+            stall.record_unsent_bytes(backlog, now);
             stall.is_stalled_for(STALL_TIMEOUT, now)
         });
         assert_eq!(stalled.collect::<Vec<_>>(), [(420, less)]);

@@ -2,7 +2,7 @@
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::{CLIENT_FRAME_BODY_MAX, HANDSHAKE_BODY_MAX, PEER_FRAME_BODY_MAX};
-use sunstar_peering::{Ending, check_batch, check_request};
+use sunstar_peering::{PeerCloseReason, check_is_peer_batch_frame, check_request};
 use sunstar_reactor::Input;
 use sunstar_resp::FrameDecision;
 use sunstar_wire::frame::{Frame, FrameScan, scan_frame};
@@ -72,7 +72,7 @@ impl Core {
             if is_aligned && !socket.has_input() && socket.accepts_input() {
                 return self.dispatch_input(token, bytes);
             }
-            let count = match socket.missing_bytes() {
+            let count = match socket.missing_frame_bytes() {
                 0 => bytes.len(),
                 missing => missing.min(bytes.len()),
             };
@@ -89,14 +89,14 @@ impl Core {
         {
             match socket.take_input() {
                 Ok(input) => self.dispatch_input(token, &input),
-                Err(reason) => self.end_input(token, reason),
+                Err(reason) => self.handle_end_of_stream(token, reason),
             }
         }
     }
 
     /// Handles a socket's end of stream. A client may only have half-closed, so its connection stays open until all
     /// replies are sent.
-    fn end_input(&mut self, token: Token, reason: CloseReason) {
+    fn handle_end_of_stream(&mut self, token: Token, reason: CloseReason) {
         self.serve_delayed_requests();
         let Some(socket) = self.sockets.get_mut(token) else { return };
         let connection = ConnectionId(token.0);
@@ -147,7 +147,7 @@ impl Core {
             let body_max = match role {
                 Role::Client | Role::Forward(_) => CLIENT_FRAME_BODY_MAX,
                 Role::LinkIn(_) => PEER_FRAME_BODY_MAX,
-                Role::Peer | Role::Calling => self.peering.body_max(token),
+                Role::Peer | Role::Calling => self.peering.frame_body_bytes_max(token),
                 Role::Arriving(_) | Role::ClientGreeting | Role::Resp | Role::Parted => {
                     HANDSHAKE_BODY_MAX
                 }
@@ -180,7 +180,7 @@ impl Core {
                 self.authorize_frame(token, frame)?;
             }
             Role::LinkIn(from) => {
-                check_batch(frame)?;
+                check_is_peer_batch_frame(frame)?;
                 self.step(Input::PeerFrame { from, frame: frame.bytes });
             }
             Role::ClientGreeting => self.handle_client_hello(token, frame, rest)?,
@@ -198,7 +198,7 @@ impl Core {
         Ok(())
     }
 
-    fn authorize_frame(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), Ending> {
+    fn authorize_frame(&mut self, token: Token, frame: &Frame<'_>) -> Result<(), PeerCloseReason> {
         let client = &self.auth.client_logins[&token];
         let decision = if client.needs_no_check() {
             FrameDecision::Allowed
@@ -207,7 +207,7 @@ impl Core {
         };
         match decision {
             FrameDecision::Allowed => self.handle_request(token, frame.bytes),
-            FrameDecision::Rewritten(frame) => self.handle_request(token, &frame),
+            FrameDecision::ForwardRewritten(frame) => self.handle_request(token, &frame),
             FrameDecision::Refused(reply) => self.reply(ConnectionId(token.0), reply),
         }
         Ok(())
@@ -216,7 +216,7 @@ impl Core {
     /// Serves a native client's frame or a Redis client's bytes, or delays them for batching.
     fn handle_request(&mut self, token: Token, request: &[u8]) {
         let socket = self.sockets.get_mut(token).expect("it was just read");
-        let (role, pattern) = (socket.role, &mut socket.request_pattern);
+        let (role, pattern) = (socket.role, &mut socket.request_timing);
         if !self.batcher.try_delay_request(self.now, (token, role), pattern, request) {
             self.serve_delayed_requests();
             self.serve_request(token, role, request);

@@ -1,7 +1,7 @@
 //! Performs the I/O that the gateway requests for Redis clients.
 
 use sunstar_base::{ConnectionId, CoreId};
-use sunstar_peering::Ending;
+use sunstar_peering::PeerCloseReason;
 use sunstar_reactor::Input;
 use sunstar_resp::{Output, TransportOutput};
 use sunstar_wire::pubsub::ToGateway;
@@ -41,7 +41,7 @@ impl Core {
     pub(super) fn pass_to_gateway(&mut self, message: ToGateway) {
         if let Some(listener) = &mut self.resp {
             let gateway = &mut listener.transport.gateway;
-            gateway.on_broker_message_with(message, self.now, &|| core_stats(&self.reactor));
+            gateway.on_broker_message_with_stats(message, self.now, &|| core_stats(&self.reactor));
         } else if let Some(answer) = message.empty_response() {
             self.step(Input::PubSub(answer));
         }
@@ -59,16 +59,16 @@ impl Core {
                         self.reactor.step(self.now, Input::ClientFrame { connection, frame });
                     });
                 }
-                TransportOutput::LocalClosed(connection) => {
+                TransportOutput::LocalConnectionClosed(connection) => {
                     self.step(Input::ClientClosed { connection });
                 }
                 TransportOutput::Dial(connection, name) => {
                     self.record_dial_attempt(connection, &name);
                     self.dialler.look_up(DialOrigin::Gateway(connection), name);
                 }
-                TransportOutput::Forward(token, bytes) => self.send(token, bytes),
+                TransportOutput::SendToRemote(token, bytes) => self.send(token, bytes),
                 TransportOutput::CloseRemote(token) => {
-                    self.close(token, &Ending::Superseded.into());
+                    self.close(token, &PeerCloseReason::Superseded.into());
                 }
             }
         }
@@ -77,7 +77,7 @@ impl Core {
     fn handle_gateway_output(&mut self, output: Output) {
         match output {
             Output::Send { connection, bytes } => self.reply(connection, bytes),
-            Output::SendAndConfirm { connection, bytes } => {
+            Output::SendAndReportWritten { connection, bytes } => {
                 self.send_resp_replies(Token(connection.0), bytes);
             }
             Output::PauseReading { connection } | Output::ResumeReading { connection } => {
@@ -91,7 +91,7 @@ impl Core {
             Output::Disconnect { connection, reason } => {
                 self.close(Token(connection.0), &CloseReason::ByGateway(reason));
             }
-            Output::ClientMemory { connection, bytes } => {
+            Output::ReportClientMemory { connection, bytes } => {
                 if let Some(socket) = self.sockets.get_mut(Token(connection.0)) {
                     socket.set_gateway_buffer_bytes(bytes);
                 }
@@ -99,19 +99,21 @@ impl Core {
             Output::ToCore { core, message } => {
                 self.mesh.send(CoreId(core), MeshMessage::ToGateway(Box::new(message)));
             }
-            Output::EditUsers { ticket, request } if self.id == CoreId(0) => {
+            Output::EditUsers { request_id, request } if self.id == CoreId(0) => {
                 let (author, edit) = *request;
-                self.edit_users(UserEditOrigin::Gateway(self.id, ticket), author, edit);
+                self.edit_users(UserEditOrigin::Gateway(self.id, request_id), author, edit);
             }
-            Output::EditUsers { ticket, request } => {
-                self.mesh.send(CoreId(0), MeshMessage::EditUsers { ticket, request });
+            Output::EditUsers { request_id, request } => {
+                self.mesh.send(CoreId(0), MeshMessage::EditUsers { request_id, request });
             }
-            Output::ExportRdb { ticket, connection } => self.queue_export(ticket, connection),
+            Output::ExportRdb { request_id, connection } => {
+                self.queue_export(request_id, connection);
+            }
             Output::PurgeMemory => allocator::release_free_pages(),
             Output::PauseKeyRemoval { until } => self.step(Input::ClientsPaused { until }),
-            Output::ReportKeyChanges { enabled } => self.step(Input::TrackChanges { enabled }),
+            Output::ReportKeyChanges { enabled } => self.step(Input::TrackKeyChanges { enabled }),
             Output::PubSub(message) => self.step(Input::PubSub(message)),
-            Output::ClientIo(_) => unreachable!("the transport routes the client core"),
+            Output::EmbeddedClientIo(_) => unreachable!("the transport routes the client core"),
         }
     }
 }

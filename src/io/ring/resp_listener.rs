@@ -12,7 +12,7 @@ use sunstar_resp::{Gateway, NodeStats, NodeView, Settings, TopologyView, Transpo
 use tracing::level_filters::LevelFilter;
 
 use super::authentication::AuthState;
-use super::shared::{NodeShared, SharedStats};
+use super::shared::{SharedStats, StateSharedByCores};
 use super::sockets::Token;
 use crate::config::{CrossGroupMode, RespConfig};
 use crate::system::process;
@@ -34,7 +34,7 @@ pub(super) struct RespListener {
     pub(super) transport: Transport<Token>,
     core: usize,
     /// Whether cross-group commands should be atomic, if the cluster version supports that.
-    atomic_cross_group: bool,
+    is_cross_group_atomic: bool,
     stats_updated_at: Time,
     /// The earliest next refresh of the gateway's cluster view, unless the map changes first.
     next_view_refresh: Time,
@@ -48,7 +48,7 @@ pub(super) struct RespListener {
 
 impl RespListener {
     pub(super) fn new(
-        node: &NodeShared,
+        node: &StateSharedByCores,
         resp: &RespConfig,
         core: u16,
         map: Rc<ShardMap>,
@@ -59,14 +59,14 @@ impl RespListener {
         let wall_offset = node.clock.wall_clock_offset();
         let settings = Settings {
             core,
-            smp: config.core_count(),
+            core_count: config.core_count(),
             client_address: own_info.map(|it| it.client_address.clone()).unwrap_or_default(),
             listeners: resp.listeners.iter().map(|listener| listener.addr).collect(),
-            proxies: resp.forwards_commands,
+            proxies_commands: resp.forwards_commands,
             command_timeout: COMMAND_TIMEOUT,
             seed: wall_offset ^ u64::from(core).rotate_left(32),
             started_at: node.clock.now(),
-            wall_offset,
+            wall_clock_offset_us: wall_offset,
             memory_max: config.memory_bytes,
             process_id: std::process::id(),
             run_id: format!("{:016x}{wall_offset:024x}", node.superblock.incarnation.0),
@@ -84,7 +84,7 @@ impl RespListener {
         };
         let mut transport = Transport::new(Gateway::new(settings, view));
         for listener in &resp.proxy_listeners {
-            transport.gateway.add_standalone_listener(listener.addr);
+            transport.gateway.add_plain_listener(listener.addr);
         }
         transport.gateway.set_acl(&auth.acl);
         transport.gateway.set_size_limits(resp.argument_bytes_max, resp.command_bytes_max);
@@ -99,7 +99,7 @@ impl RespListener {
         Self {
             transport,
             core: core.into(),
-            atomic_cross_group: resp.cross_group == CrossGroupMode::Atomic,
+            is_cross_group_atomic: resp.cross_group == CrossGroupMode::Atomic,
             stats_updated_at: Time(0),
             next_view_refresh: Time(0),
             is_view_stale: true,
@@ -108,42 +108,44 @@ impl RespListener {
         }
     }
 
-    pub(super) const fn mark_stale(&mut self) {
+    pub(super) const fn mark_view_and_stats_stale(&mut self) {
         (self.is_view_stale, self.are_stats_stale) = (true, true);
     }
 
     pub(super) fn tick(
         &mut self,
         now: Time,
-        node: &NodeShared,
+        node: &StateSharedByCores,
         reactor: &Reactor,
         peering: &Peering<Token>,
     ) {
         let gateway = &mut self.transport.gateway;
         let map = peering.map();
-        let is_due = now >= self.next_view_refresh || map.epoch != gateway.view().map.epoch;
+        let is_due = now >= self.next_view_refresh || map.epoch != gateway.topology().map.epoch;
         if is_due && std::mem::take(&mut self.is_view_stale) {
             self.next_view_refresh = now + Micros(VIEW_TTL_PER_GROUP.0 * map.groups.len() as u64);
-            gateway.update_view(cluster_view(node, reactor, peering, &gateway.view().stats));
+            let topology = cluster_view(node, reactor, peering, &gateway.topology().stats);
+            gateway.update_topology(topology);
         }
         if now.since(self.stats_updated_at) >= STATS_INTERVAL {
             self.stats_updated_at = now;
-            gateway.resolve_abandoned(&reactor.open_txns(), now);
+            gateway.resolve_abandoned_txns(&reactor.open_txns(), now);
             if std::mem::take(&mut self.are_stats_stale) {
-                publish_stats(&node.stats[self.core], &basic_core_stats(reactor));
+                publish_stats(&node.stats[self.core], &core_stats_without_db_sizes(reactor));
             }
-            gateway.update_view(TopologyView { stats: node_stats(node), ..gateway.view().clone() });
+            let stats = node_stats(node);
+            gateway.update_topology(TopologyView { stats, ..gateway.topology().clone() });
         }
         let mut version = reactor.cluster_version();
-        // A new cluster starts at version 1, so use the upcoming version to hide the old restrictions from clients.
-        // That is unnecessary once the active version has cross-group transactions.
+        // A new cluster starts at version 1 and then upgrades. Until the active version has cross-group transactions,
+        // give the gateway the expected version, so that clients do not hit the old restrictions.
         if !version.rules().has_holds() {
             version = version.max(reactor.expected_cluster_version(now));
         }
         gateway.set_cluster_version(version);
-        match reactor.supports_atomic_commit(now).filter(|_| self.atomic_cross_group) {
+        match reactor.supports_atomic_commit(now).filter(|_| self.is_cross_group_atomic) {
             Some(true) => gateway.enable_cross_group_txns(),
-            Some(false) => gateway.split_cross_group(),
+            Some(false) => gateway.split_cross_group_commands(),
             None => {}
         }
         let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
@@ -157,12 +159,12 @@ impl RespListener {
         }
         let others_lack_memory =
             others.clone().any(|(_, core)| core.lacks_memory.load(Ordering::Relaxed));
-        let (published, lacks_memory) =
-            (&node.stats[self.core].lacks_memory, gateway.sync_memory_shortage(others_lack_memory));
+        let published = &node.stats[self.core].lacks_memory;
+        let lacks_memory = gateway.sync_memory_shortage(others_lack_memory);
         if published.load(Ordering::Relaxed) != lacks_memory {
             published.store(lacks_memory, Ordering::Relaxed);
         }
-        gateway.preset_log_level(LevelFilter::current());
+        gateway.set_configured_log_level(LevelFilter::current());
         if let Some(filter) = gateway.log_filter().filter(|_| self.core == 0)
             && self.log_filter.replace(filter) != Some(filter)
         {
@@ -171,19 +173,19 @@ impl RespListener {
         gateway.tick(now);
     }
 
-    pub(super) fn publish_client_count(&self, node: &NodeShared) {
+    pub(super) fn publish_client_count(&self, node: &StateSharedByCores) {
         let count = self.transport.gateway.client_count();
         node.stats[self.core].clients.store(count, Ordering::Relaxed);
     }
 
-    pub(super) fn other_core_clients(&self, node: &NodeShared) -> usize {
+    pub(super) fn other_core_clients(&self, node: &StateSharedByCores) -> usize {
         let others = node.stats.iter().enumerate().filter(|&(core, _)| core != self.core);
         others.map(|(_, core)| core.clients.load(Ordering::Relaxed)).sum()
     }
 }
 
 fn cluster_view(
-    node: &NodeShared,
+    node: &StateSharedByCores,
     reactor: &Reactor,
     peering: &Peering<Token>,
     stats: &NodeStats,
@@ -195,14 +197,14 @@ fn cluster_view(
                 resp_address: config.resp.as_ref().and_then(RespConfig::advertised_addresses),
                 plain_address: config.resp.as_ref().and_then(RespConfig::sentinel_addresses),
                 is_up: true,
-                since: Time(0),
+                up_changed_at: Time(0),
             };
         }
         let peer = peering.nodes().get(&id).cloned().unwrap_or_default();
         let (resp_address, plain_address) = (peer.resp_address, peer.plain_address);
-        NodeView { resp_address, plain_address, is_up: peer.up, since: peer.up_at }
+        NodeView { resp_address, plain_address, is_up: peer.up, up_changed_at: peer.came_up_at }
     };
-    let leader = |group: GroupId| Some((group, reactor.nearest_leader_of(group)?));
+    let leader = |group: GroupId| Some((group, reactor.preferred_leader_for_clients(group)?));
     TopologyView {
         cluster: config.cluster,
         node: config.node,
@@ -215,26 +217,26 @@ fn cluster_view(
 
 /// Publishes this core's key and memory statistics to the other cores.
 fn publish_stats(shared: &SharedStats, stats: &NodeStats) {
-    shared.keys.store(stats.keys, Ordering::Relaxed);
+    shared.key_count.store(stats.key_count, Ordering::Relaxed);
     shared.expiring_keys.store(stats.expiring_keys, Ordering::Relaxed);
-    shared.stored_keys.store(stats.replica_keys, Ordering::Relaxed);
-    shared.state_bytes.store(stats.state_bytes, Ordering::Relaxed);
-    shared.working_memory_bytes.store(stats.working_bytes, Ordering::Relaxed);
+    shared.stored_keys.store(stats.locally_stored_key_count, Ordering::Relaxed);
+    shared.state_bytes.store(stats.state_machine_bytes, Ordering::Relaxed);
+    shared.working_memory_bytes.store(stats.working_memory_bytes, Ordering::Relaxed);
     shared.disk_full.store(stats.disk_full_cores, Ordering::Relaxed);
 }
 
 /// Sums the statistics of all cores, and adds the process's CPU time and memory.
-fn node_stats(node: &NodeShared) -> NodeStats {
+fn node_stats(node: &StateSharedByCores) -> NodeStats {
     let sum = |field: fn(&SharedStats) -> &AtomicU64| {
         node.stats.iter().map(|core| field(core).load(Ordering::Relaxed)).sum()
     };
     let process::ProcessUsage { cpu_user, cpu_system, resident_bytes } = process::resource_usage();
     NodeStats {
-        keys: sum(|core| &core.keys),
+        key_count: sum(|core| &core.key_count),
         expiring_keys: sum(|core| &core.expiring_keys),
-        replica_keys: sum(|core| &core.stored_keys),
-        state_bytes: sum(|core| &core.state_bytes),
-        working_bytes: sum(|core| &core.working_memory_bytes),
+        locally_stored_key_count: sum(|core| &core.stored_keys),
+        state_machine_bytes: sum(|core| &core.state_bytes),
+        working_memory_bytes: sum(|core| &core.working_memory_bytes),
         disk_full_cores: sum(|core| &core.disk_full),
         resident_bytes,
         cpu_user,
@@ -245,27 +247,27 @@ fn node_stats(node: &NodeShared) -> NodeStats {
 
 /// Returns a core's statistics for `INFO`, including database sizes.
 pub(super) fn core_stats(reactor: &Reactor) -> NodeStats {
-    NodeStats { keys_by_database: reactor.database_sizes(), ..basic_core_stats(reactor) }
+    NodeStats { keys_by_database: reactor.database_sizes(), ..core_stats_without_db_sizes(reactor) }
 }
 
 /// Returns a core's statistics for `INFO` without database sizes, which are too slow to collect periodically.
-fn basic_core_stats(reactor: &Reactor) -> NodeStats {
+fn core_stats_without_db_sizes(reactor: &Reactor) -> NodeStats {
     let status = reactor.status(false);
     let led = || status.groups.iter().filter(|group| group.role == "leader");
     NodeStats {
-        keys: led().map(|group| group.keys).sum(),
+        key_count: led().map(|group| group.keys).sum(),
         expiring_keys: led().map(|group| group.expiring_keys).sum(),
         ttl_sum_ms: led()
             .map(|group| group.expiring_keys.saturating_mul(group.expiring_in_ms))
             .fold(0, u64::saturating_add),
         expired_keys: status.expired_keys,
         evicted_keys: status.evicted_keys,
-        replica_keys: status.groups.iter().map(|group| group.keys).sum(),
-        state_bytes: status.state_bytes,
-        working_bytes: status.working_bytes,
+        locally_stored_key_count: status.groups.iter().map(|group| group.keys).sum(),
+        state_machine_bytes: status.state_bytes,
+        working_memory_bytes: status.working_bytes,
         disk_full_cores: u64::from(status.disk_full),
         log_bytes: status.log_size_bytes,
-        unreclaimed_keys: status.unreclaimed_keys,
+        unfreed_key_count: status.unreclaimed_keys,
         ..NodeStats::default()
     }
 }

@@ -4,7 +4,9 @@ use std::io;
 
 use sunstar_acl::LoginError;
 use sunstar_base::{ConnectionId, PeerCore};
-use sunstar_peering::Ending;
+use sunstar_peering::PeerCloseReason::{
+    self, HandshakeTimeout, IdleTimeout, InquiryAnswered, NodeDown, NodeRemoved, Superseded,
+};
 use sunstar_resp::DropReason;
 use sunstar_wire::frame::FrameError;
 
@@ -89,7 +91,7 @@ pub(super) enum CloseReason {
     #[error("malformed bytes: {0}")]
     InvalidFrame(#[from] FrameError),
     #[error(transparent)]
-    ProtocolError(#[from] Ending),
+    ProtocolError(#[from] PeerCloseReason),
     #[error("{0} bytes of replies were not taken")]
     TooSlow(usize),
     #[error(
@@ -120,7 +122,7 @@ impl CloseReason {
     }
 
     /// Turns `Eof` into `TruncatedFrame` if the input ended after the first `buffered` bytes of a frame.
-    pub(super) fn with_partial_frame(self, buffered: usize) -> Self {
+    pub(super) fn eof_to_truncated_frame(self, buffered: usize) -> Self {
         match self {
             Self::Eof if buffered > 0 => Self::TruncatedFrame(buffered),
             other => other,
@@ -136,15 +138,11 @@ impl CloseReason {
             | Self::UserRevoked
             | Self::NoDescriptor
             | Self::LoginFailed(LoginError::StaleUsers | LoginError::Throttled)
-            | Self::ProtocolError(
-                Ending::InquiryAnswered | Ending::Idle | Ending::NodeRemoved | Ending::Superseded,
-            ) => true,
+            | Self::ProtocolError(InquiryAnswered | IdleTimeout | NodeRemoved | Superseded) => true,
             // A Redis client may request the close itself, for example with `QUIT`.
             Self::ByReactor(_) => role == Role::Resp,
             Self::Io(error) if role.is_client() && is_hang_up(error) => true,
-            Self::Io(_) | Self::ProtocolError(Ending::HandshakeTimeout | Ending::NodeDown) => {
-                role.is_outbound()
-            }
+            Self::Io(_) | Self::ProtocolError(HandshakeTimeout | NodeDown) => role.is_outbound(),
             _ => false,
         }
     }

@@ -24,7 +24,7 @@ impl Core {
         let token = Token(connection.0);
         let Some(socket) = self.sockets.get_mut(token) else { return };
         self.stop_progress.record_activity(socket.role, self.now);
-        self.batcher.record_reply(self.now, &mut socket.request_pattern);
+        self.batcher.record_reply(self.now, &mut socket.request_timing);
         if socket.role == Role::Client {
             let notices = self.metrics.request_tracker.record_replies(self.now, connection, &bytes);
             let answers = trusted_frames(&bytes).count() - notices;
@@ -38,7 +38,7 @@ impl Core {
     pub(super) fn send_resp_replies(&mut self, token: Token, bytes: Vec<u8>) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
         self.stop_progress.record_activity(socket.role, self.now);
-        self.batcher.record_reply(self.now, &mut socket.request_pattern);
+        self.batcher.record_reply(self.now, &mut socket.request_timing);
         self.update_socket_output(token, |socket| socket.send_tracked(bytes));
         self.enforce_buffer_limit();
     }
@@ -62,7 +62,7 @@ impl Core {
         change: impl FnOnce(&mut Socket) -> io::Result<()>,
     ) {
         let Some(socket) = self.sockets.get_mut(token) else { return };
-        let before = socket.blocked_bytes();
+        let before = socket.unsent_bytes_if_blocked();
         match change(socket) {
             Ok(()) => {}
             // The client has disconnected. Discard only its replies, so that the commands it sent are still executed.
@@ -73,7 +73,7 @@ impl Core {
             }
             Err(error) => return self.close(token, &error.into()),
         }
-        let backlog = socket.blocked_bytes();
+        let backlog = socket.unsent_bytes_if_blocked();
         match (socket.role, &mut self.resp) {
             (Role::Resp, Some(listener)) => {
                 let (gateway, connection) =
@@ -87,7 +87,8 @@ impl Core {
             (Role::Client, _) if backlog > UNSENT_BYTES_MAX => {
                 // A connection from another node's gateway may buffer more unsent bytes, since it carries all cores'
                 // replies.
-                let cores = if socket.fd_permit.is_none() { self.mesh.core_count() } else { 1 };
+                let cores =
+                    if socket.fd_reservation.is_none() { self.mesh.core_count() } else { 1 };
                 if backlog > UNSENT_BYTES_MAX * cores {
                     return self.close(token, &CloseReason::TooSlow(backlog));
                 }

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use sunstar_base::CoreId;
 use sunstar_wal::Superblock;
 
-use super::descriptors::FdPermits;
+use super::descriptors::FdReservations;
 use super::mesh::CoreWaker;
 use crate::config::NodeConfig;
 use crate::data_dir::DataDir;
 use crate::starting::StartupReporter;
-use crate::system::{Clock, Notifier};
+use crate::system::{Clock, EventFdNotifier};
 
-pub(crate) struct NodeShared {
+pub(crate) struct StateSharedByCores {
     pub(crate) config: NodeConfig,
     pub(crate) superblock: Superblock,
     /// Whether this is the node's first start, in which the data directory was formatted.
@@ -24,11 +24,11 @@ pub(crate) struct NodeShared {
     wakers: Arc<[CoreWaker]>,
     stopping: AtomicBool,
     /// Whether the node is stopping because it began to bootstrap a cluster that already exists.
-    needs_reset: AtomicBool,
+    needs_data_dir_reset: AtomicBool,
     /// The number of cores without pending replies, during shutdown.
-    pub(super) drained_cores: AtomicUsize,
+    pub(super) drained_core_count: AtomicUsize,
     pub(super) stats: Vec<SharedStats>,
-    pub(super) fd_permits: FdPermits,
+    pub(super) fd_reservations: FdReservations,
 }
 
 /// One core's statistics, published for the other cores to aggregate.
@@ -41,7 +41,7 @@ pub(super) struct SharedStats {
     /// Whether the core recently lacked memory for large commands or replies.
     pub(super) lacks_memory: AtomicBool,
     /// The number of keys in groups that this core leads, and how many of them have a TTL.
-    pub(super) keys: AtomicU64,
+    pub(super) key_count: AtomicU64,
     pub(super) expiring_keys: AtomicU64,
     /// The number of keys in all of this core's replicas, including followers.
     pub(super) stored_keys: AtomicU64,
@@ -51,7 +51,7 @@ pub(super) struct SharedStats {
     pub(super) disk_full: AtomicU64,
 }
 
-impl NodeShared {
+impl StateSharedByCores {
     pub(crate) fn new(
         config: NodeConfig,
         data_dir: &DataDir,
@@ -68,14 +68,14 @@ impl NodeShared {
             startup_reporter,
             wakers,
             stopping: AtomicBool::new(false),
-            needs_reset: AtomicBool::new(false),
-            drained_cores: AtomicUsize::new(0),
+            needs_data_dir_reset: AtomicBool::new(false),
+            drained_core_count: AtomicUsize::new(0),
             stats,
-            fd_permits: FdPermits::default(),
+            fd_reservations: FdReservations::default(),
         }
     }
 
-    pub(crate) fn notifier(&self, core: CoreId) -> &Arc<Notifier> {
+    pub(crate) fn notifier(&self, core: CoreId) -> &Arc<EventFdNotifier> {
         &self.wakers[usize::from(core.0)].eventfd
     }
 
@@ -85,18 +85,18 @@ impl NodeShared {
     }
 
     /// Asks all cores to finish, so that the node can begin again with an empty data directory.
-    pub(super) fn stop_for_reset(&self) {
-        self.needs_reset.store(true, Ordering::SeqCst);
+    pub(super) fn stop_for_data_dir_reset(&self) {
+        self.needs_data_dir_reset.store(true, Ordering::SeqCst);
         self.stop();
     }
 
-    pub(crate) fn needs_reset(&self) -> bool {
-        self.needs_reset.load(Ordering::SeqCst)
+    pub(crate) fn needs_data_dir_reset(&self) -> bool {
+        self.needs_data_dir_reset.load(Ordering::SeqCst)
     }
 
     /// Stops the node because a core could not start. The others do not wait for that core.
     pub(crate) fn on_core_failed(&self) {
-        self.drained_cores.fetch_add(1, Ordering::SeqCst);
+        self.drained_core_count.fetch_add(1, Ordering::SeqCst);
         self.stop();
     }
 

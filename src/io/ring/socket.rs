@@ -11,9 +11,9 @@ use std::time::Duration;
 use sunstar_base::AlignedBuf;
 use sunstar_tls::Tunnel;
 
-use super::batcher::RequestPattern;
+use super::batcher::ClientRequestTiming;
 use super::buffers::BufferUsage;
-use super::descriptors::FdPermit;
+use super::descriptors::FdReservation;
 use super::role::{CloseReason, Role};
 use crate::system::{Interest, Ring, syscall_count};
 
@@ -23,8 +23,8 @@ const RING_SEND_BYTES_MAX: usize = 32 << 10;
 pub(super) const BACKPRESSURE_BYTES: usize = 1 << 20;
 /// A Redis client that sends this many bytes at once is throttled, or it would occupy all receive buffers.
 pub(super) const THROTTLE_AT_BYTES: usize = 1 << 20;
-/// The read size per event-loop turn for a throttled client, and the number of consecutive shorter reads that end the
-/// throttling.
+/// The most bytes read from a throttled client per event-loop iteration. The throttling ends after
+/// `READS_TO_UNTHROTTLE` shorter reads in a row.
 pub(super) const THROTTLED_READ_BYTES: usize = 256 << 10;
 const READS_TO_UNTHROTTLE: u8 = 8;
 /// The number of unanswered TCP keepalive probes after which a connection is dropped.
@@ -44,23 +44,23 @@ pub(super) struct DetachedSocket {
     pub(super) buffered_input: AlignedBuf,
     pub(super) tls: Option<Box<Tunnel>>,
     /// The descriptor reservation, if the connection counts toward the client limit.
-    pub(super) fd_permit: Option<FdPermit>,
+    pub(super) fd_reservation: Option<FdReservation>,
 }
 
 impl DetachedSocket {
     /// Wraps a new connection with no buffered input or TLS session.
     pub(super) const fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self { stream, address, buffered_input: AlignedBuf::new(), tls: None, fd_permit: None }
+        Self { stream, address, buffered_input: AlignedBuf::new(), tls: None, fd_reservation: None }
     }
 }
 
 pub(super) struct Socket {
     stream: TcpStream,
     /// The client's descriptor reservation. A native client without one is another node's gateway.
-    pub(super) fd_permit: Option<FdPermit>,
+    pub(super) fd_reservation: Option<FdReservation>,
     pub(super) address: SocketAddr,
     pub(super) role: Role,
-    pub(super) request_pattern: RequestPattern,
+    pub(super) request_timing: ClientRequestTiming,
     /// The TLS session, if any. With TLS, `input` holds plaintext and `output` holds ciphertext.
     pub(super) tls: Option<Box<Tunnel>>,
 
@@ -71,14 +71,14 @@ pub(super) struct Socket {
     needed_bytes: usize,
     /// Why the input stream ended, until that is reported to the consumer.
     pending_eof: Option<CloseReason>,
-    /// Why the input stream ended, after that was reported to a consumer that still has replies to send. The socket is
-    /// no longer read.
+    /// Why the peer's input ended, set once that has been reported. The socket is no longer read, but stays open for
+    /// the replies that are still to be sent.
     pub(super) reported_eof: Option<CloseReason>,
     /// The number of request frames from a native-protocol client that are not answered yet.
     pub(super) pending_replies: usize,
     read_state: ReadState,
     /// The number of consecutive short reads still needed to end this client's read throttling.
-    throttled_reads_left: u8,
+    reads_until_unthrottled: u8,
     /// Whether the consumer has paused input from this socket.
     pub(super) is_paused: bool,
 
@@ -122,7 +122,7 @@ enum WriteState {
 
 impl Socket {
     pub(super) fn new(
-        DetachedSocket { stream, address, buffered_input, tls, fd_permit }: DetachedSocket,
+        DetachedSocket { stream, address, buffered_input, tls, fd_reservation }: DetachedSocket,
         role: Role,
         buffer_usage: BufferUsage,
     ) -> io::Result<Self> {
@@ -131,10 +131,10 @@ impl Socket {
         let pending_eof = tls.as_ref().is_some_and(|it| it.is_ended()).then_some(CloseReason::Eof);
         Ok(Self {
             stream,
-            fd_permit,
+            fd_reservation,
             address,
             role,
-            request_pattern: RequestPattern::default(),
+            request_timing: ClientRequestTiming::default(),
             tls,
             input: buffered_input,
             needed_bytes: 1,
@@ -142,7 +142,7 @@ impl Socket {
             reported_eof: None,
             pending_replies: 0,
             read_state: ReadState::Unwatched,
-            throttled_reads_left: 0,
+            reads_until_unthrottled: 0,
             is_paused: false,
             output: VecDeque::new(),
             output_offset: 0,
@@ -167,7 +167,7 @@ impl Socket {
                 self.write_state = WriteState::Submitted;
             }
             WriteState::Blocked => {
-                ring.watch(tag, &self.stream, Interest::Writable);
+                ring.watch_fd(tag, &self.stream, Interest::Writable);
                 self.write_state = WriteState::AwaitingWritable;
             }
             _ => {}
@@ -178,13 +178,13 @@ impl Socket {
                 // another core.
                 let streams = ring.features().multishot
                     && !self.role.may_change_core()
-                    && self.throttled_reads_left == 0;
+                    && self.reads_until_unthrottled == 0;
                 let interest = if streams { Interest::Receive } else { Interest::Readable };
-                ring.watch(tag, &self.stream, interest);
+                ring.watch_fd(tag, &self.stream, interest);
                 self.read_state = ReadState::AwaitingInput(interest);
             }
             (ReadState::AwaitingInput(Interest::Receive), wants)
-                if !wants || self.throttled_reads_left > 0 =>
+                if !wants || self.reads_until_unthrottled > 0 =>
             {
                 ring.cancel(tag, Interest::Receive);
                 self.read_state = ReadState::Cancelled;
@@ -212,8 +212,8 @@ impl Socket {
         receipts
     }
 
-    /// Whether no send or writability poll is pending. Before the protocol handshake, only the TLS handshake can leave
-    /// one pending.
+    /// Whether the socket is neither sending nor waiting to become writable. Until the protocol's own handshake, only
+    /// TLS handshake messages can make this false.
     pub(super) fn is_write_idle(&self) -> bool {
         self.write_state == WriteState::Ready
     }
@@ -222,9 +222,9 @@ impl Socket {
     pub(super) fn detach(mut self, rest: &[u8]) -> Option<DetachedSocket> {
         assert_eq!((self.read_state, self.write_state), (ReadState::Unwatched, WriteState::Ready));
         self.flush().ok().filter(|()| self.unsent_bytes == 0)?;
-        let Self { stream, address, tls, fd_permit, .. } = self;
+        let Self { stream, address, tls, fd_reservation, .. } = self;
         let buffered_input = AlignedBuf::copy_of(rest);
-        Some(DetachedSocket { stream, address, buffered_input, tls, fd_permit })
+        Some(DetachedSocket { stream, address, buffered_input, tls, fd_reservation })
     }
 
     /// Whether input may be processed now. Unsent output does not pause Redis clients, whose gateway applies backpressure.
@@ -253,9 +253,9 @@ impl Socket {
         if self.accepts_input() && !self.has_input_ended() {
             syscall_count::count_syscall();
             let wanted =
-                if self.throttled_reads_left > 0 { THROTTLED_READ_BYTES } else { usize::MAX }
+                if self.reads_until_unthrottled > 0 { THROTTLED_READ_BYTES } else { usize::MAX }
                     .min(buffer.len());
-            self.throttled_reads_left = self.throttled_reads_left.saturating_sub(1);
+            self.reads_until_unthrottled = self.reads_until_unthrottled.saturating_sub(1);
             match self.stream.read(&mut buffer[..wanted]) {
                 Ok(0) => self.end_input(CloseReason::Eof),
                 Ok(count) => {
@@ -299,12 +299,12 @@ impl Socket {
     pub(super) fn append_input(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
         self.throttle_if_flooding(self.input.len() >= THROTTLE_AT_BYTES);
-        self.update_usage();
+        self.update_buffer_usage();
     }
 
     fn throttle_if_flooding(&mut self, floods: bool) {
         if floods && self.role == Role::Resp {
-            self.throttled_reads_left = READS_TO_UNTHROTTLE;
+            self.reads_until_unthrottled = READS_TO_UNTHROTTLE;
         }
     }
 
@@ -319,7 +319,7 @@ impl Socket {
     }
 
     /// Returns the bytes missing from the buffered partial frame, or 0 if there is none.
-    pub(super) fn missing_bytes(&self) -> usize {
+    pub(super) fn missing_frame_bytes(&self) -> usize {
         if self.has_input() { self.needed_bytes.saturating_sub(self.input.len()) } else { 0 }
     }
 
@@ -329,7 +329,7 @@ impl Socket {
         if self.input.len() < self.needed_bytes
             && let Some(reason) = self.pending_eof.take()
         {
-            return Err(reason.with_partial_frame(self.input.len()));
+            return Err(reason.eof_to_truncated_frame(self.input.len()));
         }
         let input = std::mem::take(&mut self.input);
         self.buffer_partial_frame(&[], 1);
@@ -341,7 +341,7 @@ impl Socket {
     }
 
     /// Returns the unsent bytes if the socket is not writable, and 0 otherwise.
-    pub(super) const fn blocked_bytes(&self) -> usize {
+    pub(super) const fn unsent_bytes_if_blocked(&self) -> usize {
         match self.write_state {
             WriteState::Blocked | WriteState::AwaitingWritable => self.unsent_bytes,
             WriteState::Ready | WriteState::Submitted => 0,
@@ -367,7 +367,7 @@ impl Socket {
             }
             _ => self.output.push_back(bytes),
         }
-        self.update_usage();
+        self.update_buffer_usage();
         if self.unsent_bytes > RING_SEND_BYTES_MAX { self.flush() } else { Ok(()) }
     }
 
@@ -381,15 +381,15 @@ impl Socket {
 
     /// Returns how many `send_tracked` calls have completed since the last call.
     pub(super) fn take_completed_sends(&mut self) -> usize {
-        std::iter::from_fn(|| self.tracked_send_ends.pop_front_if(|end| *end <= self.total_sent))
-            .count()
+        let offsets = &mut self.tracked_send_ends;
+        std::iter::from_fn(|| offsets.pop_front_if(|end| *end <= self.total_sent)).count()
     }
 
     /// Discards all output from now on, after a write has failed because the other side is gone.
     pub(super) fn discard_output(&mut self) {
         (self.output, self.output_offset, self.unsent_bytes) = (VecDeque::new(), 0, 0);
         (self.write_state, self.discards_output) = (WriteState::Ready, true);
-        self.update_usage();
+        self.update_buffer_usage();
     }
 
     /// Handles `Completion::Sent`. Returns the buffer for reuse if it was sent completely.
@@ -437,7 +437,7 @@ impl Socket {
                 }
             }
         }
-        self.update_usage();
+        self.update_buffer_usage();
         Ok(())
     }
 
@@ -466,7 +466,7 @@ impl Socket {
 
     pub(super) fn set_gateway_buffer_bytes(&mut self, bytes: usize) {
         self.gateway_buffer_bytes = bytes;
-        self.update_usage();
+        self.update_buffer_usage();
     }
 
     pub(super) fn local_address(&self) -> io::Result<SocketAddr> {
@@ -517,7 +517,7 @@ impl Socket {
         }
     }
 
-    fn update_usage(&mut self) {
+    fn update_buffer_usage(&mut self) {
         self.buffer_usage.set(self.input.len() + self.unsent_bytes + self.gateway_buffer_bytes);
     }
 }

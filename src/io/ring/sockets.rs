@@ -17,9 +17,9 @@ use crate::system::{Ring, WaitParams};
 pub(super) struct Token(pub(super) u64);
 
 /// The number of low bits of a socket's `Token` that hold its table index. The high bits are a generation counter.
-const INDEX_BITS: u32 = 16;
+const TOKEN_SOCKET_INDEX_BITS: u32 = 16;
 /// The maximum number of sockets per core.
-const SOCKETS_MAX: usize = 1 << INDEX_BITS;
+const SOCKETS_MAX: usize = 1 << TOKEN_SOCKET_INDEX_BITS;
 const RESERVED_PEER_SOCKETS: usize = 4_096;
 
 impl Token {
@@ -33,17 +33,17 @@ pub(super) struct Sockets {
     entries: Vec<TableEntry>,
     free_indexes: Vec<usize>,
     /// The sockets that may have changed since I/O was last submitted, without duplicates.
-    dirty_peers: Vec<Token>,
-    dirty_clients: Vec<Token>,
+    peers_with_io_to_submit: Vec<Token>,
+    clients_with_io_to_submit: Vec<Token>,
     /// Sockets that may have buffered input ready to process.
-    input_ready: Vec<Token>,
+    with_input_ready: Vec<Token>,
     pub(super) buffer_totals: BufferTotals,
 }
 
 struct TableEntry {
     /// The ID of the socket that occupies this table entry, or that last did.
     token: Token,
-    is_dirty: bool,
+    has_io_to_submit: bool,
     socket: Option<Socket>,
 }
 
@@ -81,9 +81,13 @@ impl Sockets {
     pub(super) fn get_mut(&mut self, token: Token) -> Option<&mut Socket> {
         let entry = self.entries.get_mut(token.index()).filter(|entry| entry.token == token)?;
         let socket = entry.socket.as_mut()?;
-        if !std::mem::replace(&mut entry.is_dirty, true) {
+        if !std::mem::replace(&mut entry.has_io_to_submit, true) {
             let is_client = socket.role.is_client();
-            let list = if is_client { &mut self.dirty_clients } else { &mut self.dirty_peers };
+            let list = if is_client {
+                &mut self.clients_with_io_to_submit
+            } else {
+                &mut self.peers_with_io_to_submit
+            };
             list.push(token);
         }
         Some(socket)
@@ -108,11 +112,13 @@ impl Sockets {
     }
 
     pub(super) fn submit_peer_io(&mut self, ring: &mut Ring) {
-        submit(&mut self.dirty_peers, &mut self.entries, &mut self.input_ready, ring);
+        let tokens = &mut self.peers_with_io_to_submit;
+        submit(tokens, &mut self.entries, &mut self.with_input_ready, ring);
     }
 
     pub(super) fn submit_client_io(&mut self, ring: &mut Ring) {
-        submit(&mut self.dirty_clients, &mut self.entries, &mut self.input_ready, ring);
+        let tokens = &mut self.clients_with_io_to_submit;
+        submit(tokens, &mut self.entries, &mut self.with_input_ready, ring);
     }
 
     /// Buffers received bytes that cannot be consumed yet.
@@ -121,16 +127,16 @@ impl Sockets {
         let was_unread = socket.is_input_ready();
         socket.append_input(bytes);
         if socket.is_input_ready() && !was_unread {
-            self.input_ready.push(token);
+            self.with_input_ready.push(token);
         }
     }
 
     pub(super) fn has_input_ready(&self) -> bool {
-        !self.input_ready.is_empty()
+        !self.with_input_ready.is_empty()
     }
 
     pub(super) fn pop_input_ready(&mut self) -> Option<Token> {
-        self.input_ready.pop()
+        self.with_input_ready.pop()
     }
 
     pub(super) fn all_sent(&self) -> bool {
@@ -179,11 +185,11 @@ impl Sockets {
         let socket = Some(Socket::new(detached, role, self.buffer_totals.track_connection(role))?);
         let number = self.free_indexes.pop().unwrap_or_else(|| {
             let token = Token(self.entries.len() as u64);
-            self.entries.push(TableEntry { token, is_dirty: false, socket: None });
+            self.entries.push(TableEntry { token, has_io_to_submit: false, socket: None });
             token.index()
         });
         let token = Token(self.entries[number].token.0 + SOCKETS_MAX as u64);
-        self.entries[number] = TableEntry { token, is_dirty: false, socket };
+        self.entries[number] = TableEntry { token, has_io_to_submit: false, socket };
         // `get_mut` marks the socket as changed, so that the event loop starts polling it.
         self.get_mut(token);
         Ok(token)
@@ -199,7 +205,7 @@ fn submit(
     for token in changed.drain(..) {
         let entry = &mut entries[token.index()];
         if let Some(socket) = entry.socket.as_mut().filter(|_| entry.token == token) {
-            entry.is_dirty = false;
+            entry.has_io_to_submit = false;
             socket.submit_io(token.0, ring);
             if socket.is_input_ready() {
                 unread.push(token);

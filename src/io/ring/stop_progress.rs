@@ -6,7 +6,7 @@ use super::role::Role;
 
 #[derive(Debug, Default)]
 pub(super) struct StopProgress {
-    /// The start of the idle period that shutdown waits out: the last client request, reply or event-loop stall.
+    /// The time of the last client request, reply or event-loop stall. Shutdown waits for a quiet period after it.
     pub(super) last_activity: Time,
     /// When the last event-loop turn began.
     pub(super) last_turn_at: Time,
@@ -14,7 +14,7 @@ pub(super) struct StopProgress {
     pub(super) handover_began_at: Option<Time>,
     pub(super) stopped_accepting_at: Option<Time>,
     pub(super) stopped_reading_at: Option<Time>,
-    /// Whether this core is counted in `NodeShared::drained_cores` as having no pending replies.
+    /// Whether this core is counted in `StateSharedByCores::drained_core_count` as having no pending replies.
     pub(super) reported_drained: bool,
     /// Whether no core of the node has pending replies.
     pub(super) all_drained: bool,

@@ -21,9 +21,9 @@ use sunstar_reactor::Input;
 
 use super::core::Core;
 
-/// The time without client traffic after which a stopping core assumes that all are redirected.
-const QUIET_PERIOD: Micros = Micros::from_millis(100);
-/// A gap between event-loop turns that restarts `QUIET_PERIOD`, since the core could not observe client traffic during it.
+/// After this long without client traffic, a stopping core assumes that all its clients have gone to other nodes.
+const CLIENT_SILENCE_BEFORE_STOP: Micros = Micros::from_millis(100);
+/// A gap between event-loop turns that restarts `CLIENT_SILENCE_BEFORE_STOP`, since the core could not observe client traffic during it.
 const LOOP_STALL_THRESHOLD: Micros = Micros::from_millis(50);
 /// The maximum time for which a stopping core keeps redirecting active clients.
 const REDIRECT_PERIOD_MAX: Micros = Micros::from_secs(1);
@@ -35,7 +35,7 @@ pub(crate) const SHUTDOWN_TIME_MAX: Micros = Micros(REDIRECT_PERIOD_MAX.0 + DRAI
 
 /// A large offset added to the count of drained cores once all are drained, so that later decrements cannot undo that
 /// state.
-const ALL_DRAINED_FLAG: usize = 1 << 32;
+const ALL_CORES_DRAINED_FLAG: usize = 1 << 32;
 
 impl Core {
     /// Advances a shutdown in progress to its next phase when due. Must run before this turn's cross-core messages are
@@ -45,11 +45,11 @@ impl Core {
             return;
         }
         if std::mem::take(&mut self.stop_progress.reported_drained) {
-            self.node.drained_cores.fetch_sub(1, Ordering::SeqCst);
+            self.node.drained_core_count.fetch_sub(1, Ordering::SeqCst);
         }
         self.serve_delayed_requests();
         // Keep ticks frequent, because they drive the shutdown when there are no other events.
-        self.ticks.mark_busy();
+        self.tick_timer.mark_busy();
         let last_turn_at = std::mem::replace(&mut self.stop_progress.last_turn_at, self.now);
         if self.now.since(last_turn_at) >= LOOP_STALL_THRESHOLD {
             self.stop_progress.last_activity = self.now;
@@ -79,11 +79,11 @@ impl Core {
         }
     }
 
-    /// Whether a stopping core may stop reading: its clients are idle, or were redirected long enough after `since`.
+    /// Whether a stopping core may stop reading requests: its clients are quiet, or `since` is `REDIRECT_PERIOD_MAX` ago.
     fn may_stop_reading(&self, since: Time) -> bool {
         // A client with a pending reply is not idle: it will send again once it gets the reply.
-        let is_silent =
-            self.now.since(self.stop_progress.last_activity) >= QUIET_PERIOD && self.is_drained();
+        let silence = self.now.since(self.stop_progress.last_activity);
+        let is_silent = silence >= CLIENT_SILENCE_BEFORE_STOP && self.is_drained();
         is_silent || self.now.since(since) >= REDIRECT_PERIOD_MAX
     }
 
@@ -93,12 +93,12 @@ impl Core {
         let (node, cores) = (self.node.clone(), self.mesh.core_count());
         if !self.stop_progress.reported_drained && self.is_drained() {
             self.stop_progress.reported_drained = true;
-            if node.drained_cores.fetch_add(1, Ordering::SeqCst) + 1 == cores {
-                node.drained_cores.fetch_add(ALL_DRAINED_FLAG, Ordering::SeqCst);
+            if node.drained_core_count.fetch_add(1, Ordering::SeqCst) + 1 == cores {
+                node.drained_core_count.fetch_add(ALL_CORES_DRAINED_FLAG, Ordering::SeqCst);
                 node.wake_all();
             }
         }
-        self.stop_progress.all_drained = node.drained_cores.load(Ordering::SeqCst) >= cores;
+        self.stop_progress.all_drained = node.drained_core_count.load(Ordering::SeqCst) >= cores;
         let is_done = self.stop_progress.all_drained && self.reactor.is_quiescent();
         let is_late = self.now.since(since) > DRAIN_TIMEOUT;
         if is_late && !is_done {
@@ -112,6 +112,6 @@ impl Core {
         self.reactor.has_no_pending_requests()
             && self.resp.as_ref().is_none_or(|listener| listener.transport.gateway.is_drained())
             && self.sockets.all_sent()
-            && self.mesh.all_delivered()
+            && self.mesh.are_all_messages_delivered()
     }
 }

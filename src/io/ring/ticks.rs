@@ -16,7 +16,7 @@ pub(super) struct TickTimer {
     last_tick_at: Option<Time>,
     /// Whether the core had work in the current and in the previous tick interval. If in neither, ticks slow down.
     is_busy: bool,
-    was_busy: bool,
+    was_busy_last_tick: bool,
     /// The number of gaps between ticks that exceeded one second.
     stall_count: u64,
     longest_gap: Micros,
@@ -24,8 +24,8 @@ pub(super) struct TickTimer {
 
 impl TickTimer {
     pub(super) fn next_tick_at(&self) -> Time {
-        let interval =
-            if self.is_busy || self.was_busy { TICK_INTERVAL } else { IDLE_TICK_INTERVAL };
+        let is_active = self.is_busy || self.was_busy_last_tick;
+        let interval = if is_active { TICK_INTERVAL } else { IDLE_TICK_INTERVAL };
         self.last_tick_at.map_or(Time(0), |last| last + interval)
     }
 
@@ -35,7 +35,7 @@ impl TickTimer {
 
     /// Records a tick. Returns the gap since the previous tick if it counts as a stall.
     pub(super) fn tick(&mut self, now: Time) -> Option<Micros> {
-        self.was_busy = std::mem::take(&mut self.is_busy);
+        self.was_busy_last_tick = std::mem::take(&mut self.is_busy);
         let gap = now.since(self.last_tick_at.replace(now)?);
         self.longest_gap = self.longest_gap.max(gap);
         (gap > STALL_THRESHOLD).then(|| {

@@ -2,9 +2,9 @@
 
 use sunstar_base::{CoreId, Time};
 use sunstar_reactor::{
-    CloseConnection, CoreMessage, CoreSend, Effects, Input, LocalReplies, Reply,
+    CloseConnection, CoreMessage, CoreSend, Effects, Input, RepliesForGateway, Reply,
 };
-use sunstar_wire::client::is_local;
+use sunstar_wire::client::is_local_connection;
 
 use super::admin_state::AdminState;
 use super::authentication::UserEditOrigin;
@@ -27,8 +27,8 @@ impl Core {
         self.now = started_at;
         self.auth.handshakes.tls_reads_this_turn = 0;
         self.advance_shutdown();
-        let is_tick = started_at >= self.ticks.next_tick_at();
-        self.report_replay(is_tick);
+        let is_tick = started_at >= self.tick_timer.next_tick_at();
+        self.report_replay_progress(is_tick);
         if is_tick {
             self.on_tick();
         }
@@ -37,11 +37,11 @@ impl Core {
         }
         self.receive_messages();
         self.handle_completions();
-        if self.batcher.try_start_round(self.now) {
+        if self.batcher.start_round_if_due(self.now) {
             self.serve_delayed_requests();
         }
         if let Some(gateway) = self.resp.as_mut().map(|it| &mut it.transport.gateway)
-            && (gateway.has_pending_copies()
+            && (gateway.is_copying_large_payload()
                 || gateway.batching_deadline().is_some_and(|due| due <= self.now))
         {
             gateway.begin_turn(self.now);
@@ -75,7 +75,7 @@ impl Core {
         match completion {
             Completion::Received(tag, buffer) => {
                 self.on_received(Token(tag), &buffer, buffer.is_full());
-                self.ring.recycle(buffer);
+                self.ring.recycle_buffer(buffer);
             }
             Completion::Sent(tag, bytes, result) => self.on_sent(Token(tag), bytes, result),
             Completion::FileIoDone(transfer, result) => {
@@ -114,7 +114,7 @@ impl Core {
             self.dial(caller, &name, address);
         }
         if let Some(map) = self.map_writer.as_mut().and_then(|writer| writer.poll(self.now)) {
-            self.step(Input::MapWritten { epoch: map.epoch });
+            self.step(Input::ShardMapWritten { epoch: map.epoch });
         }
         if let Some(users) = self.users_writer.as_mut().and_then(|writer| writer.poll(self.now)) {
             self.step(Input::UsersWritten { version: users.version });
@@ -126,24 +126,24 @@ impl Core {
     }
 
     pub(super) fn finish_turn(&mut self) -> bool {
-        // Read the time after all of this turn's input, so that no read is served under a lease that had expired when
-        // the read was sent.
+        // Read the clock only after receiving all input. With an earlier time, a client's read could be served under a
+        // leader lease that had already expired when the client sent it.
         self.now = self.node.clock.now();
-        if self.reactor_deadline <= self.now {
+        if self.next_reactor_timer_at <= self.now {
             self.step(Input::Tick);
         }
         if !std::mem::take(&mut self.reactor_has_input) {
             return false;
         }
-        self.ticks.mark_busy();
+        self.tick_timer.mark_busy();
         if let Some(listener) = &mut self.resp {
-            listener.mark_stale();
+            listener.mark_view_and_stats_stale();
         }
-        let mut effects = self.effects.take().unwrap_or_default();
+        let mut effects = self.reactor_effects.take().unwrap_or_default();
         self.reactor.finish_turn(self.now, &mut effects);
-        self.reactor_deadline = self.reactor.deadline();
+        self.next_reactor_timer_at = self.reactor.deadline();
         self.apply_effects(&mut effects);
-        self.effects = Some(effects);
+        self.reactor_effects = Some(effects);
         true
     }
 
@@ -151,14 +151,14 @@ impl Core {
     /// defines the peers.
     fn apply_effects(&mut self, effects: &mut Effects) {
         if let Some(map) = effects.map_adopted.take() {
-            self.adopt_map(map);
+            self.adopt_shard_map(map);
         }
         if let Some((table, freshness)) = effects.user_table.take() {
             self.auth.acl.borrow_mut().update_users(&table, freshness);
             self.refresh_permissions();
         }
-        if let Some(unwatched) = effects.unwatched_nodes.take() {
-            self.peering.set_unwatched_nodes(self.now, &unwatched);
+        if let Some(unwatched) = effects.unmonitored_nodes.take() {
+            self.peering.set_unmonitored_nodes(self.now, &unwatched);
             self.handle_peering_output();
         }
         for send in effects.peer_sends.drain(..) {
@@ -170,7 +170,7 @@ impl Core {
         if let Some(error) = &effects.log_unreadable {
             die("reading the log to apply it", error);
         }
-        for read in effects.log_reads.drain(..) {
+        for read in effects.log_read_requests.drain(..) {
             self.disk.read(read);
         }
         for CoreSend { to, message } in effects.core_sends.drain(..) {
@@ -179,9 +179,9 @@ impl Core {
         for Reply { connection, bytes } in effects.replies.drain(..) {
             self.reply(connection, bytes);
         }
-        for LocalReplies { connection, replies } in effects.local_replies.drain(..) {
+        for RepliesForGateway { connection, replies } in effects.gateway_replies.drain(..) {
             let listener = self.resp.as_mut().expect("it made the connection");
-            listener.transport.local_replies(connection, replies, self.now);
+            listener.transport.on_local_replies(connection, replies, self.now);
         }
         if let Some(listener) = &mut self.resp
             && !effects.invalidations.is_empty()
@@ -193,17 +193,17 @@ impl Core {
         }
         for CloseConnection { connection, reason } in effects.connections_to_close.drain(..) {
             match &mut self.resp {
-                Some(listener) if is_local(connection) => {
+                Some(listener) if is_local_connection(connection) => {
                     tracing::error!(core = %self.id, reason, "the reactor could not read a frame of the gateway's");
                     listener.transport.link_closed(connection, self.now);
                 }
                 _ => self.close_when_sent(Token(connection.0), reason),
             }
         }
-        for prepare in effects.prepare_segments.drain(..) {
+        for prepare in effects.segments_to_create.drain(..) {
             self.disk.prepare_segment(prepare.segment);
         }
-        if let Some(segment) = effects.urgent_segment.take() {
+        if let Some(segment) = effects.segment_awaited_by_log.take() {
             self.disk.skip_zeroing(segment);
         }
         for segment in effects.segment_removals.drain(..) {
@@ -215,16 +215,16 @@ impl Core {
         for group in effects.snapshot_removals.drain(..) {
             self.disk.remove_snapshots(group);
         }
-        if let Some(write) = effects.map_write.take() {
+        if let Some(write) = effects.shard_map_write.take() {
             self.map_writer.as_mut().expect("only core 0 writes maps").queue(self.now, write);
         }
-        if let Some(table) = effects.users_write.take() {
+        if let Some(table) = effects.user_table_write.take() {
             self.users_writer.as_mut().expect("only core 0 writes users").queue(self.now, table);
         }
         for answer in effects.admin_answers.drain(..) {
             self.route_admin_response(answer);
         }
-        for ticket in effects.admin_unanswered.drain(..) {
+        for ticket in effects.unanswered_admin_tickets.drain(..) {
             self.abandon_query(ticket);
         }
     }
@@ -233,14 +233,14 @@ impl Core {
     fn send_to_core(&mut self, to: CoreId, message: CoreMessage) {
         match message {
             CoreMessage::Request { connection, frame } if self.mesh.is_full(to, frame.len()) => {
-                self.step(Input::NotForwarded { connection, frame: &frame });
+                self.step(Input::FrameForwardingFailed { connection, frame: &frame });
             }
             message => self.mesh.send(to, MeshMessage::ToReactor(message)),
         }
     }
 
     fn on_tick(&mut self) {
-        if let Some(gap) = self.ticks.tick(self.now) {
+        if let Some(gap) = self.tick_timer.tick(self.now) {
             tracing::warn!(core = %self.id, gap_ms = gap.0 / 1_000, "the core stalled");
         }
         self.check_wall_clock();
@@ -257,7 +257,7 @@ impl Core {
         self.disk.advance_end_mark(self.now, self.reactor.durable_log_end());
         if let Some(free_bytes) = self.disk.maybe_measure_space(self.now) {
             self.reactor.record_free_space(free_bytes);
-            self.reactor_deadline = self.reactor.deadline();
+            self.next_reactor_timer_at = self.reactor.deadline();
         }
         if let Some(contention) = &mut self.cpu_contention
             && let Some(wait) =
@@ -265,7 +265,7 @@ impl Core {
         {
             self.reactor.record_cpu_wait(wait);
         }
-        let policy = &mut self.purge_policy;
+        let policy = &mut self.memory_purge_policy;
         if policy.is_period_over(self.now)
             && policy.is_due(self.now, self.metrics.busy_time(), self.reactor.memory_held_bytes())
         {
@@ -274,7 +274,7 @@ impl Core {
         if let Some(listener) = &mut self.resp {
             listener.tick(self.now, &self.node, &self.reactor, &self.peering);
             if listener.transport.gateway.is_busy() {
-                self.ticks.mark_busy();
+                self.tick_timer.mark_busy();
             }
         } else if let Some(resp) = self.abandoned_txn_detector.check(self.now, &self.reactor) {
             tracing::info!(core = %self.id, "a gateway without a port starts, to finish abandoned transactions");
@@ -286,13 +286,13 @@ impl Core {
 
     /// Notifies the reactor and the gateway if the wall clock was set or has drifted, which has to be detected by polling.
     fn check_wall_clock(&mut self) {
-        let Some(offset) = self.node.clock.changed_wall_offset(self.wall_clock_offset) else {
+        let Some(offset) = self.node.clock.wall_offset_if_changed(self.wall_clock_offset) else {
             return;
         };
         self.wall_clock_offset = offset;
         self.step(Input::WallClockChanged { offset });
         if let Some(listener) = &mut self.resp {
-            listener.transport.gateway.set_wall_offset(offset);
+            listener.transport.gateway.set_wall_clock_offset(offset);
         }
     }
 
@@ -314,11 +314,13 @@ impl Core {
             }
             MeshMessage::RespClient(detached) => self.start_handshake(detached, Port::Resp),
             MeshMessage::SecurityUpdate(security) => self.apply_security(security),
-            MeshMessage::EditUsers { ticket, request } => {
+            MeshMessage::EditUsers { request_id, request } => {
                 let (author, edit) = *request;
-                self.edit_users(UserEditOrigin::Gateway(from, ticket), author, edit);
+                self.edit_users(UserEditOrigin::Gateway(from, request_id), author, edit);
             }
-            MeshMessage::UsersEdited { ticket, answer } => self.on_users_edited(ticket, answer),
+            MeshMessage::UsersEdited { request_id, answer } => {
+                self.on_users_edited(request_id, answer);
+            }
             MeshMessage::PeerSocket(detached, from) => self.adopt_link(detached, from),
             MeshMessage::PeerUpdate(update) => {
                 self.peering.handle_event(self.now, update);
@@ -329,17 +331,19 @@ impl Core {
                 let listener = self.resp.as_mut().expect(reason);
                 listener.transport.gateway.on_message(from.0, *message, self.now);
             }
-            MeshMessage::LeaderZone(nodes) => self.step(Input::LeaderZone { nodes: &nodes }),
-            MeshMessage::StatusRequest { ticket, detail } => {
-                let report = Box::new(self.status_report(detail));
-                self.mesh.send(from, MeshMessage::Status { ticket, report });
+            MeshMessage::LeaderZoneNodes(nodes) => {
+                self.step(Input::LeaderZone { nodes: &nodes });
             }
-            MeshMessage::Status { ticket, report } => self.collect_report(ticket, *report),
-            MeshMessage::AdminRequest { ticket, group, operation } => {
-                self.step(Input::AdminGroup { ticket, group, operation });
+            MeshMessage::StatusRequest { request_id, detail } => {
+                let report = Box::new(self.status_report(detail));
+                self.mesh.send(from, MeshMessage::Status { request_id, report });
+            }
+            MeshMessage::Status { request_id, report } => self.collect_report(request_id, *report),
+            MeshMessage::AdminRequest { request_id, group, operation } => {
+                self.step(Input::AdminGroup { ticket: request_id, group, operation });
             }
             MeshMessage::AdminAnswer(answer) => self.route_admin_response(*answer),
-            MeshMessage::AdminQueryDropped(ticket) => self.abandon_query(ticket),
+            MeshMessage::AdminQueryDropped(request_id) => self.abandon_query(request_id),
         }
     }
 

@@ -16,7 +16,7 @@ use super::role::{CloseReason, Role};
 use crate::config::RespConfig;
 
 /// The bit that is set in the request IDs of proposed user table changes.
-const USER_EDIT_ID_BIT: u64 = 1 << 63;
+const USER_EDIT_REQUEST_BIT: u64 = 1 << 63;
 /// A request ID that no query uses, so that the response is discarded.
 const UNUSED_REQUEST_ID: u64 = 0;
 /// The maximum number of deferred admin requests, and of tracked group changes.
@@ -49,7 +49,7 @@ impl Core {
     }
 
     /// Whether other hosts can use this node without a password.
-    pub(super) fn is_unprotected(&self) -> bool {
+    pub(super) fn is_exposed_without_password(&self) -> bool {
         let (acl, config) = (self.auth.acl.borrow(), &self.node.config);
         let listeners = config.resp.iter().flat_map(RespConfig::all_listeners);
         let listeners = listeners.map(|(listener, _)| listener.addr);
@@ -60,7 +60,7 @@ impl Core {
     }
 
     fn warn_if_no_password(&mut self) {
-        let is_exposed = self.is_unprotected();
+        let is_exposed = self.is_exposed_without_password();
         if !std::mem::replace(&mut self.auth.warned_no_password, is_exposed) && is_exposed {
             tracing::warn!(
                 "NO PASSWORD: anybody who reaches this node can read, write and administer the cluster. Set one with \
@@ -76,7 +76,7 @@ impl Core {
             && !std::mem::replace(&mut self.auth.has_compared_password, true)
             && acl.ignores_initial_password()
         {
-            let UnappliedSetting { setting, reason } = UnappliedSetting::password_ignored();
+            let UnappliedSetting { setting, reason } = UnappliedSetting::password_ignored_notice();
             tracing::warn!(setting, "the configured password is ignored: {reason}");
         }
     }
@@ -108,11 +108,11 @@ impl Core {
         context: &'static str,
     ) -> Result<Login, LoginError> {
         let (mut acl, parts) = (self.auth.acl.borrow_mut(), credentials.map(Credentials::parts));
-        let login = acl.handshake(parts, from.ip(), self.now);
-        if let (Err(LoginError::Invalid), Some((user, _))) = (&login, parts) {
+        let login = acl.authenticate_handshake(parts, from.ip(), self.now);
+        if let (Err(LoginError::InvalidCredentials), Some((user, _))) = (&login, parts) {
             let (object, user) = (b"AUTH".to_vec(), user.to_vec());
             let event = DenialEvent { reason: DenialReason::Auth, context, object, user };
-            acl.log.add(event, format!("addr={from}"), self.now);
+            acl.denial_log.add(event, format!("addr={from}"), self.now);
         }
         login
     }
@@ -135,13 +135,13 @@ impl Core {
                 let (object, user) = (route.into_bytes(), login.user().name().to_vec());
                 let event =
                     DenialEvent { reason: DenialReason::Command, context: "admin", object, user };
-                self.auth.acl.borrow_mut().log.add(event, format!("addr={from}"), self.now);
+                self.auth.acl.borrow_mut().denial_log.add(event, format!("addr={from}"), self.now);
                 Err(AuthError::MissingPermission(permission))
             }
             Ok(_) if permission.changes_cluster() && freshness != Freshness::Current => {
                 Err(AuthError::NoQuorum)
             }
-            Ok(login) => Ok(login.author(from)),
+            Ok(login) => Ok(login.user_at_address(from)),
         });
     }
 
@@ -155,23 +155,25 @@ impl Core {
     pub(super) fn drive_user_editor(&mut self) {
         let gateway = self.resp.as_ref().map(|listener| &listener.transport.gateway);
         if let Some(settings) = gateway.and_then(Gateway::unstored_settings) {
-            self.auth.user_editor.auto_store_settings(settings, &self.auth.acl.borrow(), self.now);
+            let acl = self.auth.acl.borrow();
+            self.auth.user_editor.store_unstored_settings(settings, &acl, self.now);
         }
         loop {
             let output = self.auth.user_editor.poll(&self.auth.acl.borrow(), self.now);
+            let Some(output) = output else { return };
             match output {
-                None => return,
-                Some(EditorOutput::Propose(attempt, table)) => {
-                    self.ask_master(USER_EDIT_ID_BIT | attempt, MasterRequest::SetUsers(table));
+                EditorOutput::ProposeUsers(attempt, table) => {
+                    let request = MasterRequest::SetUsers(table);
+                    self.ask_shard_master(USER_EDIT_REQUEST_BIT | attempt, request);
                 }
-                Some(EditorOutput::Answer(UserEditOrigin::Admin(responder), answer)) => {
+                EditorOutput::Answer(UserEditOrigin::Admin(responder), answer) => {
                     responder.answer(answer);
                 }
-                Some(EditorOutput::Answer(UserEditOrigin::Gateway(CoreId(0), ticket), answer)) => {
-                    self.on_users_edited(ticket, answer);
+                EditorOutput::Answer(UserEditOrigin::Gateway(CoreId(0), request_id), answer) => {
+                    self.on_users_edited(request_id, answer);
                 }
-                Some(EditorOutput::Answer(UserEditOrigin::Gateway(core, ticket), answer)) => {
-                    self.mesh.send(core, MeshMessage::UsersEdited { ticket, answer });
+                EditorOutput::Answer(UserEditOrigin::Gateway(core, request_id), answer) => {
+                    self.mesh.send(core, MeshMessage::UsersEdited { request_id, answer });
                 }
             }
         }
@@ -189,27 +191,31 @@ impl Core {
             self.auth.change_authors.pop_first();
         }
         let request = MasterRequest::Attribute { group, author, is_withdrawn: false };
-        self.ask_master(UNUSED_REQUEST_ID, request);
+        self.ask_shard_master(UNUSED_REQUEST_ID, request);
     }
 
-    /// Handles the response to an admin operation on core 0: completes a user table change, or tells the shard master
-    /// to forget who requested a rejected membership change.
+    /// Handles an admin operation's result on core 0. An ACL user change is completed. If a membership change was
+    /// rejected, the shard master is told to drop the author that it had noted for the change.
     pub(super) fn handle_admin_answer(&mut self, AdminAnswer { ticket, answer }: &AdminAnswer) {
         match (answer, self.auth.change_authors.remove(ticket)) {
-            (AdminOutcome::Placement(answer), _) if ticket & USER_EDIT_ID_BIT != 0 => {
+            (AdminOutcome::ShardMaster(answer), _) if ticket & USER_EDIT_REQUEST_BIT != 0 => {
                 let answer = answer.as_ref().map(drop).map_err(|refusal| refusal.message.clone());
-                self.auth.user_editor.handle_result(ticket ^ USER_EDIT_ID_BIT, answer, self.now);
+                self.auth.user_editor.handle_result(
+                    ticket ^ USER_EDIT_REQUEST_BIT,
+                    answer,
+                    self.now,
+                );
                 self.drive_user_editor();
             }
             (AdminOutcome::Group(Err(_)), Some((group, author))) => {
                 let request = MasterRequest::Attribute { group, author, is_withdrawn: true };
-                self.ask_master(UNUSED_REQUEST_ID, request);
+                self.ask_shard_master(UNUSED_REQUEST_ID, request);
             }
             _ => {}
         }
     }
 
-    pub(super) fn ask_master(&mut self, ticket: u64, request: MasterRequest) {
+    pub(super) fn ask_shard_master(&mut self, ticket: u64, request: MasterRequest) {
         self.step(Input::AskMaster { ticket, request: Box::new(request) });
     }
 }

@@ -7,7 +7,7 @@ use crate::system::WaitParams;
 
 impl Core {
     /// Submits queued I/O, and waits for an event or timer. `did_work` is whether the last iteration ran the reactor.
-    pub(super) fn wait(&mut self, did_work: bool) {
+    pub(super) fn submit_io_and_wait(&mut self, did_work: bool) {
         // The kernel processes submissions in order. Peers come first, so that their disk writes overlap with the local
         // one.
         self.sockets.submit_peer_io(&mut self.ring);
@@ -16,7 +16,7 @@ impl Core {
         self.sockets.submit_client_io(&mut self.ring);
 
         let until_tick =
-            WaitParams { min_events: 1, timeout: self.ticks.next_tick_at().since(self.now) };
+            WaitParams { min_events: 1, timeout: self.tick_timer.next_tick_at().since(self.now) };
         let mut wait = self.batcher.wait_params(self.now).unwrap_or(until_tick);
         let pipelines_due =
             self.resp.as_ref().and_then(|it| it.transport.gateway.batching_deadline());
@@ -31,8 +31,8 @@ impl Core {
         }
         let has_work = self.reactor_has_input
             || self.sockets.has_input_ready()
-            || self.reactor_deadline <= self.now
-            || self.resp.as_ref().is_some_and(|it| it.transport.gateway.has_pending_copies());
+            || self.next_reactor_timer_at <= self.now
+            || self.resp.as_ref().is_some_and(|it| it.transport.gateway.is_copying_large_payload());
         if has_work {
             self.ring.wait(WaitParams::NON_BLOCKING);
             return;

@@ -6,7 +6,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use sunstar_resp::Loading;
+use sunstar_resp::LoadingProgress;
 use sunstar_tls::Stream;
 use sunstar_wire::resp::{Limits, ParseStep, RequestParser};
 
@@ -32,7 +32,8 @@ pub(super) fn serve_client(
             Err(error) if error.kind() == ErrorKind::WouldBlock => continue,
             Err(error) => return Err(error),
         }
-        let (loading, mut replies) = (Loading::new(progress.percent_done(), true), String::new());
+        let (loading, mut replies) =
+            (LoadingProgress::new(progress.percent_done(), true), String::new());
         let step = loop {
             let step = parser.step(&input, &PARSER_LIMITS);
             let Ok(ParseStep::Command(length)) = step else { break step };
@@ -56,7 +57,7 @@ pub(super) fn serve_client(
 
 /// The reply to a command while the node loads. Some libraries wait for `loading:0` in `INFO`
 /// before they send anything else.
-fn loading_reply(name: &[u8], loading: Loading) -> String {
+fn loading_reply(name: &[u8], loading: LoadingProgress) -> String {
     if !name.eq_ignore_ascii_case(b"info") {
         return format!("-{}\r\n", loading.error());
     }

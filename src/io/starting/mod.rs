@@ -138,7 +138,7 @@ impl ReporterThread {
         }
         drop(ports);
         if self.progress.is_loaded() {
-            self.report_replay(reported_at, || {
+            self.report_replay_progress(reported_at, || {
                 phases.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Disconnected)
             });
         }
@@ -161,14 +161,14 @@ impl ReporterThread {
 
     /// Reports log replay progress. Only a single-node cluster delays systemd readiness until replay ends, and only
     /// while replay advances.
-    fn report_replay(&self, mut reported_at: Time, is_running: impl Fn() -> bool) {
+    fn report_replay_progress(&self, mut reported_at: Time, is_running: impl Fn() -> bool) {
         let (mut last_remaining, mut is_awaited) =
             (u64::MAX, self.phase == Phase::Loading { is_single_node: true });
         if !is_awaited {
             service_manager::notify_ready(&self.status_line());
         }
         while !self.progress.is_recovered() {
-            let remaining = self.progress.entries_left();
+            let remaining = self.progress.entries_to_replay();
             let is_stalled = remaining == last_remaining;
             let interval = if is_stalled { STALLED_LOG_INTERVAL } else { LOG_INTERVAL };
             if self.is_report_due(&mut reported_at, interval) {

@@ -20,7 +20,7 @@ const START_TIME_US: u64 = 3_600_000_000;
 
 /// The smallest wall clock shift that is reported, in µs. Smaller ones may only reflect that the wall and monotonic
 /// clocks are not read atomically.
-const WALL_CLOCK_SHIFT_MIN: u64 = 20_000;
+const REPORTED_CLOCK_JUMP_US_MIN: u64 = 20_000;
 
 impl Clock {
     pub(crate) fn start() -> Self {
@@ -38,9 +38,9 @@ impl Clock {
     }
 
     /// Returns the current offset from `Time` to the wall clock, if it has shifted from `known`.
-    pub(crate) fn changed_wall_offset(&self, known: u64) -> Option<u64> {
+    pub(crate) fn wall_offset_if_changed(&self, known: u64) -> Option<u64> {
         let offset = self.wall_offset_now();
-        (offset.abs_diff(known) >= WALL_CLOCK_SHIFT_MIN).then_some(offset)
+        (offset.abs_diff(known) >= REPORTED_CLOCK_JUMP_US_MIN).then_some(offset)
     }
 
     /// Converts `now` to wall-clock time, using the current offset.
@@ -97,10 +97,10 @@ mod tests {
     fn wall_clock_shift_is_reported_only_if_it_happened() {
         let clock = Clock::start();
         let known = clock.wall_clock_offset();
-        assert_eq!(clock.changed_wall_offset(known), None);
-        let before = known - 2 * WALL_CLOCK_SHIFT_MIN;
-        let moved = clock.changed_wall_offset(before).expect("it was set ahead since");
-        assert!(moved.abs_diff(known) < WALL_CLOCK_SHIFT_MIN);
+        assert_eq!(clock.wall_offset_if_changed(known), None);
+        let before = known - 2 * REPORTED_CLOCK_JUMP_US_MIN;
+        let moved = clock.wall_offset_if_changed(before).expect("it was set ahead since");
+        assert!(moved.abs_diff(known) < REPORTED_CLOCK_JUMP_US_MIN);
         assert!(clock.now() >= Time(START_TIME_US));
     }
 }

@@ -20,7 +20,7 @@ use sunstar_base::collections::Map;
 
 use super::failure::die;
 use super::file_io_threads::FileIoThreads;
-use super::notifier::Notifier;
+use super::notifier::EventFdNotifier;
 use super::operations::{Completion, FileIo, Interest, WaitParams};
 use super::syscall_count;
 
@@ -42,7 +42,8 @@ pub(crate) struct Epoll {
 
 impl Epoll {
     pub(super) fn new() -> io::Result<Self> {
-        let (descriptor, notifier) = (epoll::create(CreateFlags::CLOEXEC)?, Notifier::new()?);
+        let (descriptor, notifier) =
+            (epoll::create(CreateFlags::CLOEXEC)?, EventFdNotifier::new()?);
         let flags = EventFlags::IN | EventFlags::ET;
         epoll::add(&descriptor, &*notifier, EventData::new_u64(FILE_IO_TAG), flags)?;
         // Reduce the timer slack: the default of 50 µs is as long as many of a core's waits.
@@ -57,7 +58,7 @@ impl Epoll {
         })
     }
 
-    pub(super) fn watch(&mut self, tag: u64, fd: BorrowedFd<'_>, interest: Interest) {
+    pub(super) fn watch_fd(&mut self, tag: u64, fd: BorrowedFd<'_>, interest: Interest) {
         let watch = self.watches.entry(tag).or_insert((fd.as_raw_fd(), EventFlags::empty()));
         watch.1 |= epoll_flags(interest);
         self.register(tag);
@@ -65,7 +66,7 @@ impl Epoll {
 
     /// Cancels a watch. Its one-shot registration stays in the kernel, and a later event is ignored.
     pub(super) fn cancel(&mut self, tag: u64, interest: Interest) {
-        self.complete_watches(tag, epoll_flags(interest));
+        self.report_ready_events(tag, epoll_flags(interest));
     }
 
     pub(super) fn send(&mut self, tag: u64, socket: BorrowedFd<'_>, bytes: Vec<u8>) {
@@ -80,8 +81,8 @@ impl Epoll {
 
     /// Waits for I/O. Returns after the first event, even if `wait.min_events` is higher.
     pub(super) fn wait(&mut self, wait: WaitParams) -> bool {
-        let may_sleep =
-            wait.min_events > 0 && !self.completions.iter().any(Completion::counts_toward_wait);
+        let may_sleep = wait.min_events > 0
+            && !self.completions.iter().any(Completion::counts_toward_min_events);
         match self.fetch_events(if may_sleep { wait.timeout } else { Micros(0) }) {
             Ok(()) | Err(Errno::INTR) => {}
             Err(error) => die("waiting for I/O", &error),
@@ -91,14 +92,14 @@ impl Epoll {
         let mut events = std::mem::take(&mut self.events);
         for Event { flags, data } in events.drain(..) {
             let has_ended = flags.intersects(EventFlags::ERR | EventFlags::HUP);
-            self.complete_watches(data.u64(), if has_ended { EventFlags::all() } else { flags });
+            self.report_ready_events(data.u64(), if has_ended { EventFlags::all() } else { flags });
             self.register(data.u64());
         }
         self.events = events;
-        self.completions.iter().any(Completion::counts_toward_wait)
+        self.completions.iter().any(Completion::counts_toward_min_events)
     }
 
-    /// Yields to busy file I/O threads, which share the CPU of a pinned, spinning core.
+    /// Yields the CPU if file I/O threads have work, because they share it with this pinned, busy-polling thread.
     pub(super) fn yield_to_io_threads(&self) {
         if self.file_io_threads.is_busy() {
             std::thread::yield_now();
@@ -139,12 +140,12 @@ impl Epoll {
             if !std::mem::replace(&mut self.logged_register_error, true) {
                 tracing::warn!(%error, "a socket cannot be watched, so the core spins: raise fs.epoll.max_user_watches");
             }
-            self.complete_watches(tag, awaited);
+            self.report_ready_events(tag, awaited);
         }
     }
 
     /// Reports those of `events` that the descriptor identified by `tag` awaits, and stops polling for them.
-    fn complete_watches(&mut self, tag: u64, events: EventFlags) {
+    fn report_ready_events(&mut self, tag: u64, events: EventFlags) {
         let Some((_, awaited)) = self.watches.get_mut(&tag) else { return };
         let ended = *awaited & events;
         *awaited -= ended;

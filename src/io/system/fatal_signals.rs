@@ -18,9 +18,9 @@ const STACK_BYTES: usize = 256 << 10;
 /// The timeout of a crash report in seconds, since it may deadlock on a lock held at the crash.
 const CRASH_REPORT_TIMEOUT_S: u32 = 5;
 
-static HANDLER_STATE: OnceLock<HandlerState> = OnceLock::new();
+static HANDLER_STATE: OnceLock<SignalHandlerState> = OnceLock::new();
 
-struct HandlerState {
+struct SignalHandlerState {
     report_crash: fn(c_int),
     /// The previously installed signal actions, in the order of [`SIGNALS`].
     previous_actions: [libc::sigaction; SIGNALS.len()],
@@ -40,8 +40,10 @@ pub(crate) fn on_fatal_signal(report_crash: fn(c_int)) {
             before
         }
     };
-    HANDLER_STATE
-        .get_or_init(|| HandlerState { report_crash, previous_actions: SIGNALS.map(install) });
+    HANDLER_STATE.get_or_init(|| SignalHandlerState {
+        report_crash,
+        previous_actions: SIGNALS.map(install),
+    });
 }
 
 /// Installs an alternate signal stack for this thread. It is never freed, and unused until a crash.

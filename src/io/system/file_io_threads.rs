@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
-use super::notifier::{Mailbox, Notifier};
+use super::notifier::{EventFdNotifier, Mailbox};
 use super::operations::{Completion, FileIo};
 use super::worker::Worker;
 
@@ -23,7 +23,7 @@ pub(super) struct FileIoThreads {
 
 struct IoThread {
     worker: Worker<FileIo>,
-    in_flight: usize,
+    in_flight_count: usize,
 }
 
 struct FinishedIo {
@@ -34,7 +34,7 @@ struct FinishedIo {
 
 impl FileIoThreads {
     /// Starts the first I/O thread. `notifier` is signalled whenever an operation completes.
-    pub(super) fn start(notifier: &Arc<Notifier>) -> io::Result<Self> {
+    pub(super) fn start(notifier: &Arc<EventFdNotifier>) -> io::Result<Self> {
         let (completion_sender, completions) = Mailbox::new(notifier);
         let mut started = Self { threads: Vec::new(), completion_sender, completions };
         started.add_thread()?;
@@ -42,24 +42,25 @@ impl FileIoThreads {
     }
 
     pub(super) fn submit(&mut self, transfer: FileIo) {
-        if self.threads.len() < THREADS_MAX && self.threads.iter().all(|it| it.in_flight > 0) {
+        if self.threads.len() < THREADS_MAX && self.threads.iter().all(|it| it.in_flight_count > 0)
+        {
             // If no thread can be spawned, the operation queues behind a busy one.
             _ = self.add_thread();
         }
         let thread =
-            self.threads.iter_mut().min_by_key(|it| it.in_flight).expect("one has started");
-        thread.in_flight += 1;
+            self.threads.iter_mut().min_by_key(|it| it.in_flight_count).expect("one has started");
+        thread.in_flight_count += 1;
         thread.worker.submit(transfer);
     }
 
     pub(super) fn take_completion(&mut self) -> Option<Completion> {
         let FinishedIo { thread_index, file_io, result } = self.completions.try_recv().ok()?;
-        self.threads[thread_index].in_flight -= 1;
+        self.threads[thread_index].in_flight_count -= 1;
         Some(Completion::FileIoDone(file_io, result))
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        self.threads.iter().any(|it| it.in_flight > 0)
+        self.threads.iter().any(|it| it.in_flight_count > 0)
     }
 
     fn add_thread(&mut self) -> io::Result<()> {
@@ -68,14 +69,14 @@ impl FileIoThreads {
             let result = read_or_write(&mut file_io);
             mailbox.post(FinishedIo { thread_index, file_io, result });
         })?;
-        self.threads.push(IoThread { worker, in_flight: 0 });
+        self.threads.push(IoThread { worker, in_flight_count: 0 });
         Ok(())
     }
 }
 
 /// Performs one read or write. A short or failed write is not retried; the log handles it.
 fn read_or_write(transfer: &mut FileIo) -> io::Result<usize> {
-    let FileIo { is_write, file, offset, memory, length, .. } = transfer;
-    let bytes = &mut memory[..*length];
+    let FileIo { is_write, file, offset, buffer, length, .. } = transfer;
+    let bytes = &mut buffer[..*length];
     if *is_write { file.write_at(bytes, *offset) } else { file.read_at(bytes, *offset) }
 }

@@ -12,9 +12,9 @@ use super::syscall_count;
 
 /// An eventfd that is readable from `notify` until `reset`.
 #[derive(Debug)]
-pub(crate) struct Notifier(OwnedFd);
+pub(crate) struct EventFdNotifier(OwnedFd);
 
-impl Notifier {
+impl EventFdNotifier {
     pub(crate) fn new() -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }
@@ -32,13 +32,13 @@ impl Notifier {
     }
 }
 
-impl AsFd for Notifier {
+impl AsFd for EventFdNotifier {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
-impl Wake for Notifier {
+impl Wake for EventFdNotifier {
     fn wake(self: Arc<Self>) {
         self.notify();
     }
@@ -47,11 +47,11 @@ impl Wake for Notifier {
 /// The sending half of a channel from background threads to a core. Each send wakes the core.
 pub(crate) struct Mailbox<T> {
     sender: Sender<T>,
-    notifier: Arc<Notifier>,
+    notifier: Arc<EventFdNotifier>,
 }
 
 impl<T> Mailbox<T> {
-    pub(crate) fn new(notifier: &Arc<Notifier>) -> (Self, Receiver<T>) {
+    pub(crate) fn new(notifier: &Arc<EventFdNotifier>) -> (Self, Receiver<T>) {
         let (sender, receiver) = channel();
         (Self { sender, notifier: notifier.clone() }, receiver)
     }

@@ -27,7 +27,7 @@ pub(crate) struct FileIo {
     pub(crate) is_write: bool,
     pub(crate) file: Arc<File>,
     pub(crate) offset: u64,
-    pub(crate) memory: BlockMemory,
+    pub(crate) buffer: BlockMemory,
     pub(crate) length: usize,
 }
 
@@ -46,7 +46,7 @@ pub(crate) enum Completion {
 
 impl Completion {
     /// Whether this completion counts toward `WaitParams::min_events`. Send completions do not.
-    pub(super) const fn counts_toward_wait(&self) -> bool {
+    pub(super) const fn counts_toward_min_events(&self) -> bool {
         !matches!(self, Self::Sent(..))
     }
 }

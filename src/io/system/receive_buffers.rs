@@ -26,7 +26,7 @@ pub(super) struct ReceiveBuffers {
     tail: u16,
 }
 
-/// A buffer of received bytes, aligned for frames. It must be returned with `Ring::recycle`.
+/// A buffer of received bytes, aligned for frames. It must be returned with `Ring::recycle_buffer`.
 pub(crate) struct Buffer {
     start: *mut u8,
     length: usize,

@@ -55,10 +55,10 @@ impl Ring {
 
     /// Watches a descriptor: once, except with `Interest::Receive`. To drop the descriptor before the watch completes,
     /// call [`cancel`](Self::cancel) and then [`close`](Self::close).
-    pub(crate) fn watch(&mut self, tag: u64, fd: impl AsFd, interest: Interest) {
+    pub(crate) fn watch_fd(&mut self, tag: u64, fd: impl AsFd, interest: Interest) {
         match self {
-            Self::Uring(ring) => ring.watch(tag, fd, interest),
-            Self::Epoll(epoll) => epoll.watch(tag, fd.as_fd(), interest),
+            Self::Uring(ring) => ring.watch_fd(tag, fd, interest),
+            Self::Epoll(epoll) => epoll.watch_fd(tag, fd.as_fd(), interest),
         }
     }
 
@@ -87,7 +87,7 @@ impl Ring {
     }
 
     /// Queues a file read or write. File operations may complete in any order.
-    pub(crate) fn queue_io(&mut self, transfer: FileIo) {
+    pub(crate) fn submit_file_io(&mut self, transfer: FileIo) {
         match self {
             Self::Uring(ring) => ring.submit_file_io(transfer),
             Self::Epoll(epoll) => epoll.submit_file_io(transfer),
@@ -102,9 +102,9 @@ impl Ring {
         }
     }
 
-    pub(crate) fn recycle(&mut self, buffer: Buffer) {
+    pub(crate) fn recycle_buffer(&mut self, buffer: Buffer) {
         match self {
-            Self::Uring(ring) => ring.recycle(buffer),
+            Self::Uring(ring) => ring.recycle_buffer(buffer),
             Self::Epoll(_) => unreachable!("epoll receives into no buffer"),
         }
     }

@@ -52,7 +52,7 @@ const OP_IGNORED: u64 = 5;
 /// The number of deferred completions that Linux 6.13+ processes per `io_uring_enter`, unless more are awaited.
 const COMPLETIONS_PER_ENTER: usize = 20;
 /// The maximum number of extra system calls per event-loop turn to fetch deferred completions.
-const EXTRA_SYSCALLS_MAX: usize = 8;
+const COMPLETION_SYSCALLS_MAX: usize = 8;
 
 enum PendingOperation {
     Send(u64, Vec<u8>),
@@ -68,7 +68,7 @@ pub(crate) struct Uring {
     in_flight: Vec<Option<PendingOperation>>,
     free_indexes: Vec<usize>,
     /// The number of queued operations that complete during submission, and so do not count as awaited events.
-    inline_completions: u32,
+    completed_at_submit_count: u32,
     /// Descriptors to close after the next submission. Queued operations may name them, so their
     /// numbers must not be reused yet.
     pending_closes: Vec<OwnedFd>,
@@ -103,7 +103,7 @@ impl Uring {
             buffers,
             in_flight: Vec::new(),
             free_indexes: Vec::new(),
-            inline_completions: 0,
+            completed_at_submit_count: 0,
             pending_closes: Vec::new(),
             completions: Vec::new(),
         })
@@ -118,7 +118,7 @@ impl Uring {
         unsafe { BorrowedFd::borrow_raw(self.queues.as_raw_fd()) }.try_clone_to_owned()
     }
 
-    pub(super) fn watch(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
+    pub(super) fn watch_fd(&mut self, tag: u64, what: impl AsFd, interest: Interest) {
         let fd = Fd(what.as_fd().as_raw_fd());
         let entry = match interest {
             Interest::Readable => opcode::PollAdd::new(fd, libc::POLLIN as u32).build(),
@@ -142,12 +142,12 @@ impl Uring {
         let entry = opcode::Send::new(Fd(socket.as_fd().as_raw_fd()), bytes.as_ptr(), length);
         let entry = entry.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build();
         self.push_with_buffer(entry, PendingOperation::Send(tag, bytes));
-        self.inline_completions += 1;
+        self.completed_at_submit_count += 1;
     }
 
     pub(super) fn submit_file_io(&mut self, mut transfer: FileIo) {
         let (fd, memory) =
-            (Fd(transfer.file.as_raw_fd()), transfer.memory[..transfer.length].as_mut_ptr());
+            (Fd(transfer.file.as_raw_fd()), transfer.buffer[..transfer.length].as_mut_ptr());
         let length = u32::try_from(transfer.length).expect("a batch is far below 4 GiB");
         let entry = if transfer.is_write {
             opcode::Write::new(fd, memory, length).offset(transfer.offset).build()
@@ -163,16 +163,16 @@ impl Uring {
         self.push(&entry.build().flags(Flags::SKIP_SUCCESS).user_data(user_data(OP_WAKE, tag)));
     }
 
-    pub(super) fn recycle(&mut self, buffer: Buffer) {
+    pub(super) fn recycle_buffer(&mut self, buffer: Buffer) {
         self.buffers.as_mut().expect("it came from them").recycle(buffer);
     }
 
     pub(super) fn wait(&mut self, wait: WaitParams) -> bool {
         // `push` submits early when the queue is full, so completions may already be pending.
-        let has_events = self.completions.iter().any(Completion::counts_toward_wait);
+        let has_events = self.completions.iter().any(Completion::counts_toward_min_events);
         let events = self.enter(if has_events { WaitParams::NON_BLOCKING } else { wait });
         if self.features.defer_taskrun && events >= COMPLETIONS_PER_ENTER {
-            for _ in 0..EXTRA_SYSCALLS_MAX {
+            for _ in 0..COMPLETION_SYSCALLS_MAX {
                 if self.enter(WaitParams::NON_BLOCKING) < COMPLETIONS_PER_ENTER {
                     break;
                 }
@@ -206,7 +206,7 @@ impl Uring {
     fn enter(&mut self, wait: WaitParams) -> usize {
         syscall_count::count_syscall();
         let queued = u32::try_from(self.queues.submission().len()).expect("the queue is small");
-        let immediate = std::mem::take(&mut self.inline_completions);
+        let immediate = std::mem::take(&mut self.completed_at_submit_count);
         let wanted = if wait.min_events == 0 { 0 } else { wait.min_events + immediate };
         let wanted = wanted.min(self.queues.params().cq_entries());
         let timeout = Timespec::from(Duration::from_micros(wait.timeout.0));

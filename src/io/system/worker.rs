@@ -12,7 +12,7 @@ use sunstar_base::Micros;
 use super::threads;
 
 /// How often a sleeping job checks its cancellation flag, in µs.
-const CHECK_INTERVAL_US: u64 = 4_000;
+const CANCEL_CHECK_INTERVAL_US: u64 = 4_000;
 
 /// A shared flag that interrupts a running background job.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ impl CancelFlag {
     #[expect(clippy::disallowed_methods, reason = "it leaves the disk to others")]
     pub(crate) fn sleep(&self, Micros(mut remaining): Micros) {
         while remaining > 0 && !self.is_raised() {
-            let slice = remaining.min(CHECK_INTERVAL_US);
+            let slice = remaining.min(CANCEL_CHECK_INTERVAL_US);
             thread::sleep(Duration::from_micros(slice));
             remaining -= slice;
         }

@@ -3,7 +3,7 @@
 use sunstar_base::call::split_argument;
 use sunstar_base::{Index, Sequence, Slot, sources};
 use sunstar_store::table::Location;
-use sunstar_txn::envelope::{split_locked_call, strip_age_prefix, strip_local_prefix};
+use sunstar_txn::envelope::{split_locked_call, strip_cross_age_prefix, strip_cross_local_prefix};
 
 use super::reply_bytes::ReplyBytes;
 
@@ -75,7 +75,7 @@ impl<'a> Operation<'a> {
     #[inline]
     pub(crate) fn locate_key(&self) -> Location {
         match *self {
-            Self::Call { slot, call } => locate_call_key(slot, call),
+            Self::Call { slot, call } => guess_key_slot_and_hash(slot, call),
             _ => Location::of_key(self.key()),
         }
     }
@@ -108,16 +108,17 @@ impl<'a> Operation<'a> {
 
 /// Guesses the slot and hash of one key of an encoded command, skipping internal wrappers and any script header.
 #[inline]
-pub(crate) fn locate_call_key(slot: Slot, call: &[u8]) -> Location {
+pub(crate) fn guess_key_slot_and_hash(slot: Slot, call: &[u8]) -> Location {
     let call = sources::split(call).map_or(call, |(_, rest)| rest);
-    let within = split_locked_call(call).map(|(_, rest)| rest).or_else(|| strip_age_prefix(call));
-    let call = within.or_else(|| strip_local_prefix(call)).unwrap_or(call);
-    Location::guess_from_call(slot, strip_script_header(call).unwrap_or(call))
+    let within =
+        split_locked_call(call).map(|(_, rest)| rest).or_else(|| strip_cross_age_prefix(call));
+    let call = within.or_else(|| strip_cross_local_prefix(call)).unwrap_or(call);
+    Location::guess_key_from_args(slot, skip_script_call_to_numkeys(call).unwrap_or(call))
 }
 
 /// Strips the name, flags, permissions, function and source from an internal script call, so it starts at `numkeys`.
 #[inline]
-fn strip_script_header(call: &[u8]) -> Option<&[u8]> {
+fn skip_script_call_to_numkeys(call: &[u8]) -> Option<&[u8]> {
     let head =
         call.strip_prefix(b"\x03\0\0\0RUN").or_else(|| call.strip_prefix(b"\x06\0\0\0RUN_RO"))?;
     (0..4).try_fold(head, |rest, _| Some(split_argument(rest)?.1))
@@ -138,7 +139,7 @@ pub struct Position {
     /// The index of the log entry.
     pub index: Index,
     /// The command's zero-based position within the log entry.
-    pub position: u32,
+    pub within_entry: u32,
 }
 
 /// The outcome of one command. The numbers match `Status` in `schema/client.fbs`.
@@ -162,19 +163,19 @@ pub enum Status {
     ValueTooLarge = 6,
     /// The client has already acknowledged this sequence number, so its result was discarded. Nothing was executed.
     Forgotten = 7,
-    /// The command was not executed. Either its sequence number is `SESSION_WINDOW_MAX` or more above the lowest
-    /// unacknowledged one; this result is not cached, so the client may retry once the window has moved. Or the
-    /// session's or frame's reply space is full, or a soft memory limit was exceeded; this result is cached, and all
-    /// following commands get it too.
+    /// The command was not executed, for one of two reasons. (1) Its sequence number is `SESSION_WINDOW_MAX` or more
+    /// above the lowest unacknowledged one. The client may retry it after acknowledging earlier results. (2) The
+    /// session or frame can hold no more replies, or a soft memory limit was exceeded. Only then is this result cached
+    /// for retries, and all following commands get it too.
     WindowExceeded = 8,
     /// The command's kind is unknown. It is not executed, and the result is not cached.
     UnknownCommand = 9,
-    /// Another command of the atomic batch failed; nothing was done. The result is cached unless the failed command's
-    /// kind is unknown.
+    /// Another command of the atomic batch failed, so nothing was done. The session caches this result for retries,
+    /// unless that command failed because the server does not know its kind.
     Aborted = 11,
     /// The command needs a string, and the key holds a collection; nothing was done.
     WrongType = 13,
-    /// The command would exceed its log entry's memory limit, which cannot be raised; nothing was done.
+    /// Out of memory: the command needs more than the leader could reserve for its log entry. Nothing was done.
     MemoryFull = 15,
 }
 
@@ -220,16 +221,16 @@ pub struct Answer {
     /// is a lock, and `WindowExceeded` marks a missing script source here. Otherwise 0.
     pub number: i64,
     /// The log position of the command's first execution, or its current position if it was never executed.
-    pub logged_at: Position,
+    pub log_position: Position,
     /// Whether the command is a duplicate, answered from the session's cached results.
-    pub duplicate: bool,
+    pub is_duplicate: bool,
     /// A call's reply in RESP3 if the status is `Ok`, or the locks to wait for after a lock conflict; otherwise `None`.
     pub reply: Option<ReplyBytes>,
 }
 
 impl Answer {
-    pub(crate) const fn refused(status: Status, logged_at: Position) -> Self {
-        Self { status, number: 0, logged_at, duplicate: false, reply: None }
+    pub(crate) const fn refused(status: Status, log_position: Position) -> Self {
+        Self { status, number: 0, log_position, is_duplicate: false, reply: None }
     }
 }
 
@@ -267,8 +268,8 @@ mod tests {
             named.extend(Step::Local.head());
             named.extend(&run);
             for call in [run, named] {
-                assert_eq!(locate_call_key(key.slot, &call).hash, key.hash, "{name}");
-                let prefix_hash = |len: usize| locate_call_key(key.slot, &call[..len]).hash;
+                assert_eq!(guess_key_slot_and_hash(key.slot, &call).hash, key.hash, "{name}");
+                let prefix_hash = |len: usize| guess_key_slot_and_hash(key.slot, &call[..len]).hash;
                 assert!((0..call.len() - 9).all(|len| prefix_hash(len) != key.hash));
             }
         }

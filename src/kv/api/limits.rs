@@ -8,7 +8,7 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 /// which belongs to the cluster version. Tests and the simulator choose smaller ones, to reach them cheaply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The instruction limit of a call in a log entry. A read gets half, because it restarts when its client retries.
+    /// The instruction limit of one logged command. A read gets half, because each client retry runs it from scratch.
     pub work_max: u64,
     /// The reply size limit in bytes for clients without support for chunked replies. At most [`CALL_REPLY_MAX`].
     pub reply_max: usize,
@@ -17,9 +17,9 @@ pub struct Limits {
     /// The size in bytes above which a reply is fetched in chunks. At least 64, so that a notice to a blocked client
     /// fits, and at most `reply_max`.
     pub inline_reply_bytes_max: usize,
-    /// The bytes by which a running call may exceed its memory limit, since its undo journal holds the old values.
+    /// The bytes by which a running command may exceed its memory limit, to keep old values for a possible rollback.
     pub undo_bytes_max: u64,
-    /// The fixed part of the memory reserve for calls that add no user data. A sixteenth of the limit is added to it.
+    /// The base size of the memory reserve for commands that add no user data. 1/16 of the memory limit is added.
     pub memory_reserve_min: u64,
     /// The number of instructions after which a call yields to its core's event loop. Does not affect results.
     pub time_slice_work: u64,

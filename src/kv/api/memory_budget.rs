@@ -16,14 +16,14 @@ use crate::planted::{PlantedBug, is_planted};
 /// Replies up to this many bytes are cached regardless of the memory limit. A session's replies are bounded anyway.
 const SMALL_REPLY_BYTES_MAX: usize = 1 << 10;
 
-/// How many times a cross-group transaction copies the data of a call that was uploaded in chunks. The call's memory
-/// requirement counts as known while it stays within this multiple of the upload's size.
-const UPLOAD_COPY_FACTOR: u64 = 5;
+/// How many copies a cross-group transaction makes of a large command that was uploaded in chunks. A command that uses
+/// more memory than this multiple of its size is assumed to need an unknown amount.
+const COPIES_PER_CHUNKED_UPLOAD: u64 = 5;
 
-/// The limit on the state's size during one log entry. A command that does not grow the state always runs.
+/// The size to which one log entry may grow the state machine. Commands that do not grow it always run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SizeLimit {
-    /// The bound on [`Machine::bytes`](crate::Machine::bytes).
+    /// The most memory that the group's state may use, as measured by [`Machine::bytes`](crate::Machine::bytes).
     pub bytes_max: u64,
     /// Whether the leader cannot raise the limit. If so, a command that exceeds it is rejected as out of memory.
     /// Otherwise the command and the rest of its frame are deferred, and the client resends them.
@@ -32,33 +32,38 @@ pub struct SizeLimit {
 
 impl SizeLimit {
     /// No memory limit: the default for a log entry that specifies none.
-    pub const UNLIMITED: Self = Self { bytes_max: u64::MAX, is_hard: true };
+    pub const UNLIMITED: Self = Self::hard(u64::MAX);
+
+    /// Creates a limit that the leader cannot raise.
+    pub(crate) const fn hard(bytes_max: u64) -> Self {
+        Self { bytes_max, is_hard: true }
+    }
 }
 
-/// A group's share of `maxmemory` during one log entry. A command that adds data is rejected unless the data fits next
-/// to the unevictable keys. So eviction can always restore the limit, and no command evicts its own data.
+/// A group's share of `maxmemory` while one log entry is applied. A write is rejected if its data plus the unevictable
+/// keys would exceed it. So evicting other keys can always bring the group back under the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataLimit {
-    /// The limit, in bytes, on the size of the unevictable keys plus the data that the command adds.
+    /// The most bytes that the keys which cannot be evicted and the command's new data may take together.
     pub bytes_max: u64,
     /// Which keys the eviction policy may evict. They do not count against `bytes_max`.
     pub evictable_keys: Evictable,
-    /// Whether a command that exceeds the limit is rejected. Otherwise it is deferred, as slots may migrate away.
-    pub is_hard_limit: bool,
+    /// Whether a command over the limit is rejected. If false, it waits, since slot migrations may free memory.
+    pub is_hard: bool,
 }
 
 impl DataLimit {
     /// Returns how many bytes the next command may add to [`SlotTables::total_data`] under `maxmemory`.
     #[inline]
     pub(crate) const fn growth_bytes_max(self, tables: &SlotTables) -> u64 {
-        self.bytes_max.saturating_sub(tables.total_data().unevictable(self.evictable_keys))
+        self.bytes_max.saturating_sub(tables.total_data().unevictable_bytes(self.evictable_keys))
     }
 }
 
 /// The memory requirement of a command that was stopped at its log entry's memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequiredMemory {
-    /// The smallest memory limit under which the command makes further progress.
+    /// The memory limit, in bytes, that the command needs to get past the point where it ran out of memory.
     pub bytes: u64,
     /// Whether `bytes` is reliable: the command had finished, declared its size, or used memory in proportion to its
     /// arguments. Otherwise it may need arbitrarily more.
@@ -69,18 +74,18 @@ pub struct RequiredMemory {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EntryMemoryLimits {
     pub(crate) size_limit: SizeLimit,
-    /// The group's share of `maxmemory`, plus the size of its migrating slots, which no command can change.
+    /// The group's data size limit: its share of `maxmemory`, plus its migrating slots, which no command can change.
     pub(crate) data_limit: Option<DataLimit>,
     /// The largest memory requirement of a command that was rolled back for lack of memory. Not replicated.
-    pub(crate) largest_memory_need: Option<RequiredMemory>,
-    /// The fewest bytes by which any command has exceeded the group's share of `maxmemory`. Not replicated.
-    pub(crate) data_excess_bytes: Option<u64>,
+    pub(crate) required_memory: Option<RequiredMemory>,
+    /// The smallest overshoot, in bytes, among commands that exceeded the group's `maxmemory` share. Not replicated.
+    pub(crate) excess_data_bytes: Option<u64>,
 }
 
 impl Default for EntryMemoryLimits {
     fn default() -> Self {
         let size_limit = SizeLimit::UNLIMITED;
-        Self { size_limit, data_limit: None, largest_memory_need: None, data_excess_bytes: None }
+        Self { size_limit, data_limit: None, required_memory: None, excess_data_bytes: None }
     }
 }
 
@@ -88,14 +93,14 @@ impl EntryMemoryLimits {
     /// Records that a command was rolled back for lack of memory. Returns true to reject it, false to defer it.
     pub(crate) fn record_shortage(&mut self, oom: OutOfMemory) -> bool {
         match oom {
-            OutOfMemory::StateSizeLimit(need) => {
-                self.largest_memory_need = self.largest_memory_need.max(Some(need));
+            OutOfMemory::SizeLimit(need) => {
+                self.required_memory = self.required_memory.max(Some(need));
                 self.size_limit.is_hard
             }
             OutOfMemory::DataLimit { excess_bytes } => {
-                self.data_excess_bytes =
-                    Some(self.data_excess_bytes.map_or(excess_bytes, |it| it.min(excess_bytes)));
-                self.data_limit.is_none_or(|it| it.is_hard_limit)
+                self.excess_data_bytes =
+                    Some(self.excess_data_bytes.map_or(excess_bytes, |it| it.min(excess_bytes)));
+                self.data_limit.is_none_or(|it| it.is_hard)
             }
         }
     }
@@ -103,8 +108,8 @@ impl EntryMemoryLimits {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutOfMemory {
-    /// The command would grow the group's state beyond the size limit that its log entry carries.
-    StateSizeLimit(RequiredMemory),
+    /// The command needs more memory than the replicas have reserved. Each log entry states that reserved size.
+    SizeLimit(RequiredMemory),
     DataLimit {
         excess_bytes: u64,
     },
@@ -114,7 +119,7 @@ pub(crate) enum OutOfMemory {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemoryBudget {
     /// The memory use of the key tables when the command began, in bytes.
-    baseline_bytes: u64,
+    bytes_used_at_command_start: u64,
     /// The total size of the chunks in which the command was uploaded, or 0.
     uploaded_bytes: u64,
     /// The size of the sessions and host metadata, in bytes.
@@ -123,42 +128,42 @@ pub(crate) struct MemoryBudget {
     bytes_max: u64,
     /// Bytes beyond `bytes_max` for commands that add no user data. TTLs, `WATCH` marks, blocked clients, `ONCE`
     /// records and the target of an `LMOVE` take a little memory, and applications need them in order to free more.
-    reserve_bytes: u64,
+    bookkeeping_reserve_bytes: u64,
     journal_bytes_max: u64,
     /// The limit on [`SlotTables::total_data`] for a command that adds user data.
     data_bytes_max: u64,
-    /// Whether the memory limit cannot be raised and the command is never rerun, so it may return a partial result.
-    pub(crate) is_final_attempt: bool,
+    /// Whether the command may return a partial result, because it will not be retried with a higher memory limit.
+    pub(crate) is_last_attempt: bool,
 }
 
 impl MemoryBudget {
     /// No memory limit, for commands that must not fail, such as a committed transaction's writes.
     pub(crate) const UNLIMITED: Self = Self {
-        baseline_bytes: 0,
+        bytes_used_at_command_start: 0,
         uploaded_bytes: 0,
         overhead_bytes: 0,
         bytes_max: u64::MAX,
-        reserve_bytes: 0,
+        bookkeeping_reserve_bytes: 0,
         journal_bytes_max: 0,
         data_bytes_max: u64::MAX,
-        is_final_attempt: false,
+        is_last_attempt: false,
     };
 
-    /// Creates the budget for one command. `baseline_bytes` counts the tables, `overhead_bytes` the sessions and metadata.
+    /// Creates the budget for one command. `bytes_used_at_command_start` counts the tables, `overhead_bytes` the sessions and metadata.
     pub(crate) fn new(
         size_limit: SizeLimit,
         limits: &Limits,
-        baseline_bytes: u64,
+        bytes_used_at_command_start: u64,
         overhead_bytes: u64,
     ) -> Self {
         let bytes_max =
             if is_planted(PlantedBug::AllowanceIgnored) { u64::MAX } else { size_limit.bytes_max };
-        let reserve_bytes = bytes_max / 16 + limits.memory_reserve_min;
+        let bookkeeping_reserve_bytes = bytes_max / 16 + limits.memory_reserve_min;
         Self {
-            baseline_bytes,
+            bytes_used_at_command_start,
             overhead_bytes,
             bytes_max,
-            reserve_bytes,
+            bookkeeping_reserve_bytes,
             journal_bytes_max: limits.undo_bytes_max,
             ..Self::UNLIMITED
         }
@@ -174,12 +179,12 @@ impl MemoryBudget {
     /// Checks the group's share of `maxmemory` at the end of a command that adds user data.
     #[inline]
     pub(crate) const fn check_maxmemory(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
-        self.check_data_with_extra(tables, 0)
+        self.check_maxmemory_with_extra(tables, 0)
     }
 
     /// Like [`Self::check_maxmemory`], but counts `more` additional bytes of data.
     #[inline]
-    pub(crate) const fn check_data_with_extra(
+    pub(crate) const fn check_maxmemory_with_extra(
         &self,
         tables: &SlotTables,
         more: u64,
@@ -192,25 +197,28 @@ impl MemoryBudget {
 
     /// Checks `maxmemory` in the middle of a script or transaction, with slack because it may still remove data.
     #[inline]
-    pub(crate) const fn check_data_mid_call(&self, tables: &SlotTables) -> Result<(), OutOfMemory> {
+    pub(crate) const fn check_maxmemory_with_slack(
+        &self,
+        tables: &SlotTables,
+    ) -> Result<(), OutOfMemory> {
         let data_max = self.data_bytes_max.saturating_add(self.journal_bytes_max);
         if tables.total_data().bytes <= data_max { Ok(()) } else { self.check_maxmemory(tables) }
     }
 
-    /// Returns how many bytes a command that adds no user data may still store; `None` unless this is its last attempt.
+    /// Returns the free bytes for a command that adds no user data; `None` if it could be retried with more memory.
     pub(crate) fn free_bytes_if_last_attempt(&self, tables: u64) -> Option<u64> {
-        self.is_final_attempt.then(|| self.table_bytes_max().saturating_sub(tables))
+        self.is_last_attempt.then(|| self.table_bytes_max().saturating_sub(tables))
     }
 
-    /// Returns the size below which memory checks are skipped: a native-protocol command certainly fits if the key
-    /// tables' size plus twice the command's size is less.
-    pub(crate) const fn memory_check_threshold(size_limit: SizeLimit, others: u64) -> u64 {
-        size_limit.bytes_max.saturating_sub(others + 2 * ONE_BYTE_GROWTH_MAX)
+    /// Returns a threshold for skipping the exact memory check. A native-protocol command certainly fits if the size of
+    /// the key tables plus twice its own size is below it.
+    pub(crate) const fn memory_check_threshold(bytes_max: u64, others: u64) -> u64 {
+        bytes_max.saturating_sub(others + 2 * ONE_BYTE_GROWTH_MAX)
     }
 
-    /// Subtracts `bytes`, the size of the command's own uploaded chunks, from the tables' initial size.
+    /// Counts the `bytes` that were uploaded in chunks for this command as its own memory use, not as existing data.
     pub(crate) const fn exclude_uploaded_bytes(&mut self, bytes: u64) {
-        self.baseline_bytes = self.baseline_bytes.saturating_sub(bytes);
+        self.bytes_used_at_command_start = self.bytes_used_at_command_start.saturating_sub(bytes);
         self.uploaded_bytes = bytes;
     }
 
@@ -218,21 +226,21 @@ impl MemoryBudget {
     /// even to remove keys or to finish, so otherwise a full node would stay full. The records are bounded: a slot has
     /// one prepare record and one abort fence, and commit decisions are short-lived.
     pub(crate) fn exempt_growth_from_limit(&mut self, tables: u64) {
-        self.baseline_bytes = self.baseline_bytes.max(tables);
+        self.bytes_used_at_command_start = self.bytes_used_at_command_start.max(tables);
     }
 
     /// Checks the memory limit at the end of a command.
     pub(crate) fn check(&self, tables: u64, adds_data: bool) -> Result<(), OutOfMemory> {
-        self.check_size(tables, if adds_data { 0 } else { self.reserve_bytes }, true)
+        self.check_size(tables, if adds_data { 0 } else { self.bookkeeping_reserve_bytes }, true)
     }
 
-    /// Checks the memory limit in the middle of a call, which may still remove data. `used_bytes`: the size of the tables
-    /// plus the call's journal.
+    /// Checks the memory limit while a command is still running, and so may yet delete data. `used_bytes`: the size of
+    /// the key tables plus the command's undo log.
     pub(crate) fn check_mid_call(&self, used_bytes: u64) -> Result<(), OutOfMemory> {
-        let is_bounded = used_bytes.saturating_sub(self.baseline_bytes)
-            <= UPLOAD_COPY_FACTOR * self.uploaded_bytes;
+        let is_bounded = used_bytes.saturating_sub(self.bytes_used_at_command_start)
+            <= COPIES_PER_CHUNKED_UPLOAD * self.uploaded_bytes;
         let counted_bytes = used_bytes.saturating_sub(self.journal_bytes_max);
-        self.check_size(counted_bytes, self.reserve_bytes, is_bounded)
+        self.check_size(counted_bytes, self.bookkeeping_reserve_bytes, is_bounded)
     }
 
     /// Returns the bytes that a call may use beyond `used_bytes` before [`Self::check_mid_call`] fails.
@@ -243,27 +251,28 @@ impl MemoryBudget {
     /// Returns the out-of-memory error for a call that has used up its budget and needs an unknown amount more.
     pub(crate) fn out_of_memory_error(&self) -> OutOfMemory {
         let bytes = self.table_bytes_max().saturating_add(self.overhead_bytes + 1);
-        OutOfMemory::StateSizeLimit(RequiredMemory { bytes, is_size_known: false })
+        OutOfMemory::SizeLimit(RequiredMemory { bytes, is_size_known: false })
     }
 
     fn table_bytes_max(&self) -> u64 {
-        let with_reserve = self.bytes_max.saturating_add(self.reserve_bytes);
-        with_reserve.saturating_sub(self.overhead_bytes).max(self.baseline_bytes)
+        let with_reserve = self.bytes_max.saturating_add(self.bookkeeping_reserve_bytes);
+        with_reserve.saturating_sub(self.overhead_bytes).max(self.bytes_used_at_command_start)
     }
 
-    /// Checks that there is memory to cache a reply for retries. Reads among pipelined writes are cached too, so a
-    /// reply is rejected only once the sessions already take more than `journal_bytes_max`.
+    /// Checks that there is memory to cache a reply for retries. Even reads need this if pipelined with writes, so the
+    /// check is lenient: it always passes until the sessions take more than `journal_bytes_max`.
     pub(crate) fn check_reply_fits(&self, tables: u64, reply: usize) -> Result<(), OutOfMemory> {
         if reply <= SMALL_REPLY_BYTES_MAX || self.overhead_bytes <= self.journal_bytes_max {
             return Ok(());
         }
-        self.check_size(tables + reply as u64, self.reserve_bytes, true)
+        self.check_size(tables + reply as u64, self.bookkeeping_reserve_bytes, true)
     }
 
     fn check_size(&self, tables: u64, extra: u64, is_size_known: bool) -> Result<(), OutOfMemory> {
         let bytes = tables + self.overhead_bytes;
-        let fits = tables <= self.baseline_bytes || bytes <= self.bytes_max.saturating_add(extra);
+        let fits = tables <= self.bytes_used_at_command_start
+            || bytes <= self.bytes_max.saturating_add(extra);
         let required = RequiredMemory { bytes, is_size_known };
-        if fits { Ok(()) } else { Err(OutOfMemory::StateSizeLimit(required)) }
+        if fits { Ok(()) } else { Err(OutOfMemory::SizeLimit(required)) }
     }
 }

@@ -2,7 +2,7 @@
 //! entry's reply depends on it.
 
 use sunstar_commands::Id;
-use sunstar_store::slots::AccessStat;
+use sunstar_store::slots::KeyAccessStat;
 use sunstar_store::table::{Entry, Location, Name};
 
 use super::arguments::Args;
@@ -42,18 +42,18 @@ impl Keyspace<'_> {
     }
 
     /// Returns this replica's access statistics for `key`; `None` while applying a log entry.
-    pub(crate) fn access_stats(&self, key: &[u8]) -> Option<AccessStat> {
+    pub(crate) fn access_stats(&self, key: &[u8]) -> Option<KeyAccessStat> {
         let (at, name) = self.locate_key(key);
         self.tables().key_usage(at, name).filter(|_| !self.is_in_log_entry())
     }
 
-    pub(crate) fn set_access_stats(&self, key: &[u8], stats: AccessStat) {
+    pub(crate) fn set_access_stats(&self, key: &[u8], stats: KeyAccessStat) {
         let (at, name) = self.locate_key(key);
         self.tables().set_key_usage(at, name, stats);
     }
 
     fn locate_key<'k>(&self, key: &'k [u8]) -> (Location, Name<'k>) {
-        let name = Name { database: self.scope.database, ..Name::of_key(key) };
+        let name = Name { database: self.scope.database, ..Name::of_user_key(key) };
         (Location { slot: self.slot_of(key), hash: name.hash() }, name)
     }
 }

@@ -65,10 +65,10 @@ impl CollectionEnd {
     /// Parses `word` as one of the two keywords for the first and the last end, such as `LEFT` and `RIGHT`.
     pub(crate) fn parse(word: &[u8], [first, last]: [&str; 2]) -> Outcome<Self> {
         let is_last = is_arg(word, last);
-        if is_last || is_arg(word, first) { Ok(Self::from_is_last(is_last)) } else { Err(SYNTAX) }
+        if is_last || is_arg(word, first) { Ok(Self::last_or_first(is_last)) } else { Err(SYNTAX) }
     }
 
-    pub(crate) const fn from_is_last(is_last: bool) -> Self {
+    pub(crate) const fn last_or_first(is_last: bool) -> Self {
         if is_last { Self::Last } else { Self::First }
     }
 
@@ -103,7 +103,7 @@ pub(crate) fn abs_usize(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
 
-pub(crate) fn at_least(least: i64, text: &[u8], error: &'static str) -> Outcome<usize> {
+pub(crate) fn parse_at_least(least: i64, text: &[u8], error: &'static str) -> Outcome<usize> {
     number::to_i64(text).filter(|&number| number >= least).map(abs_usize).ok_or(static_error(error))
 }
 
@@ -118,13 +118,15 @@ pub(crate) fn split_exec_args(words: CallArgs<'_>) -> Option<(&[[&[u8]; 2]], Cal
 pub(crate) fn parse_pop_count(words: &[&[u8]]) -> Outcome<Option<usize>> {
     match words {
         [] => Ok(None),
-        [count] => at_least(0, count, "ERR value is out of range, must be positive").map(Some),
+        [count] => {
+            parse_at_least(0, count, "ERR value is out of range, must be positive").map(Some)
+        }
         _ => Err(SYNTAX),
     }
 }
 
 /// Returns whether an option of a scan is `NOVALUES` or `NOSCORES`. `scanned` is `None` for keys.
-pub(crate) fn is_no_values_option(
+pub(crate) fn is_novalues_or_noscores(
     word: &[u8],
     scanned: Option<Kind>,
     rules: Rules,

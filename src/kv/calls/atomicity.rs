@@ -25,7 +25,7 @@ pub(crate) fn run_atomically(
     let served = space.state().wakeups.len();
     let mut outcome = call(space, reply);
     if !outcome.as_ref().is_err_and(Failure::is_limit_error) {
-        outcome = check_work_and_reply(space, reply.len())
+        outcome = check_work_and_reply_limits(space, reply.len())
             .and_then(|()| {
                 let (budget, tables) = (&space.budget, space.tables());
                 space.check_maxmemory()?;
@@ -45,9 +45,9 @@ pub(crate) fn run_atomically(
 
 /// Checks the work, reply and memory limits between the commands of a transaction or script.
 pub(crate) fn check_call_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
-    check_work_and_reply(space, reply_bytes)?;
+    check_work_and_reply_limits(space, reply_bytes)?;
     if space.adds_data {
-        space.budget.check_data_mid_call(space.tables())?;
+        space.budget.check_maxmemory_with_slack(space.tables())?;
     }
     space.check_memory(0)
 }
@@ -58,7 +58,7 @@ pub(crate) fn check_reply_limits(space: &Keyspace<'_>, reply: &Reply) -> Outcome
     if space.chunk_owner.is_some() { reply.check_size() } else { Ok(()) }
 }
 
-pub(crate) fn check_work_and_reply(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
+pub(crate) fn check_work_and_reply_limits(space: &Keyspace<'_>, reply_bytes: usize) -> Outcome {
     if meter::is_over_limit() {
         return Err(work::work_limit_error());
     }

@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::scope::{Scope, unscoped};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::ReadKeys;
-use sunstar_txn::envelope::{CallArgs, Envelope, strip_once_envelope};
+use sunstar_txn::envelope::{CallArgs, Envelope, strip_at_most_once_envelope};
 
 use super::arguments::Args;
 use super::failure::{Outcome, unknown_command};
@@ -60,7 +60,7 @@ impl<'a> Call<'a> {
     /// Returns whether a command may wait for an element, alone or inside `ONCE`.
     pub(crate) fn may_block(self, space: &Keyspace<'_>) -> bool {
         let command = match self.id() {
-            Some(Id::CALL_ONCE) if let [name, ..] = strip_once_envelope(self.args) => {
+            Some(Id::CALL_ONCE) if let [name, ..] = strip_at_most_once_envelope(self.args) => {
                 Command::by_name(name)
             }
             _ => self.command,
@@ -68,8 +68,8 @@ impl<'a> Call<'a> {
         command.is_some_and(|it| it.has(Flags::BLOCKING) && space.supports_command(it))
     }
 
-    /// Returns whether a call is read-only, and so needs no log entry. A command from a later cluster version also
-    /// counts, so that it gets the same error as it would in the log.
+    /// Returns whether a command is read-only, and so needs no log entry. The cluster version is ignored here: a read
+    /// that is too new for the cluster is still run, and fails with the same error as it would through the log.
     pub(crate) fn is_read_only(self) -> bool {
         let args = if self.command.is_some() { self.args } else { unscoped(self.args) };
         self.command.or_else(|| Command::from_call(args)).is_some_and(|it| match (it.id, args) {
@@ -88,7 +88,7 @@ impl<'a> Call<'a> {
 }
 
 impl Keyspace<'_> {
-    /// Strips a `READS` envelope, if present, and starts recording the keys that the call's scripts read.
+    /// If the command has the internal `READS` prefix, strips it and starts recording the keys that its scripts read.
     #[inline]
     pub(crate) fn maybe_track_reads<'a>(&mut self, args: CallArgs<'a>) -> CallArgs<'a> {
         match Envelope::read(args) {
@@ -108,7 +108,7 @@ impl Keyspace<'_> {
         }
     }
 
-    pub(crate) fn call(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
+    pub(crate) fn run_command(&mut self, args: &[&[u8]], reply: &mut Reply) -> Outcome {
         Call::from_args(self, args).run(self, reply)
     }
 

@@ -48,7 +48,7 @@ pub(crate) const fn owned_error(text: String) -> Failure {
     Failure::Error(Cow::Owned(text))
 }
 
-pub(crate) const fn static_limit(text: &'static str) -> Failure {
+pub(crate) const fn static_limit_error(text: &'static str) -> Failure {
     Failure::Limit(Cow::Borrowed(text))
 }
 
@@ -64,17 +64,16 @@ impl From<OutOfMemory> for Failure {
 }
 
 impl Failure {
-    /// Returns whether the failure is specific to Sunstar. From cluster version 4 on, that rolls back the whole call.
+    /// Returns whether a Sunstar limit or lock caused the failure. From cluster version 4 on, that undoes the call.
     pub(crate) const fn is_limit_error(&self) -> bool {
         matches!(self, Self::Limit(_) | Self::TooLarge | Self::NoMemory(_) | Self::Locked)
     }
 
     /// Rewords the failure as a limit error. `NoMemory` and `Locked` stay as they are, since they are sent as status codes.
     pub(crate) fn with_message(self, words: impl FnOnce(&str) -> String) -> Self {
-        if matches!(self, Self::NoMemory(_) | Self::Locked) {
-            self
-        } else {
-            limit_error(words(self.message()))
+        match self {
+            Self::NoMemory(_) | Self::Locked => self,
+            _ => limit_error(words(self.message())),
         }
     }
 

@@ -18,7 +18,7 @@ pub(crate) struct Arguments<'a> {
 }
 
 /// An argument in upper case; empty if it is too long to name an option.
-pub(crate) struct Keyword([u8; KEYWORD_BYTES_MAX], usize);
+pub(crate) struct UppercaseArg([u8; KEYWORD_BYTES_MAX], usize);
 
 impl<'a> Arguments<'a> {
     pub(crate) const fn new() -> Self {
@@ -52,7 +52,7 @@ impl<'a> Arguments<'a> {
     }
 }
 
-impl Keyword {
+impl UppercaseArg {
     #[inline]
     pub(crate) fn new(word: &[u8]) -> Self {
         let mut upper = [0; KEYWORD_BYTES_MAX];
@@ -61,7 +61,7 @@ impl Keyword {
     }
 }
 
-impl Deref for Keyword {
+impl Deref for UppercaseArg {
     type Target = [u8];
 
     #[inline]
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parse_matches_arguments_of_for_any_count_and_truncation() {
+    fn inline_parser_agrees_with_the_general_parser_on_any_truncated_call() {
         let call = call_of((0..2 * INLINE_ARGS).map(|at| "x".repeat(at % 3)));
         for end in 0..=call.len() {
             let read = Arguments::new().parse(&call[..end]).map(<[_]>::to_vec);
@@ -86,8 +86,8 @@ mod tests {
     }
 
     #[test]
-    fn a_long_word_is_no_keyword() {
-        assert_eq!(&*Keyword::new(b"keepTtl"), b"KEEPTTL");
-        assert_eq!(&*Keyword::new(&[b'x'; KEYWORD_BYTES_MAX + 1]), b"");
+    fn an_argument_over_the_keyword_length_limit_matches_no_keyword() {
+        assert_eq!(&*UppercaseArg::new(b"keepTtl"), b"KEEPTTL");
+        assert_eq!(&*UppercaseArg::new(&[b'x'; KEYWORD_BYTES_MAX + 1]), b"");
     }
 }

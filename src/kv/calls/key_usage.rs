@@ -10,48 +10,49 @@ use crate::locks::conflicts::{Conflict, LockRequester};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LockBehavior {
     /// An ordinary command, which waits for conflicting locks but takes none itself.
-    Command,
+    WaitWithoutLocking,
     /// The call waits for conflicting locks, and will lock the keys that it uses.
-    Transaction,
+    WaitAndLockKeys,
     /// The call ignores locks: it already holds its keys, or only probes whether an attempt could succeed.
-    Exempt,
+    IgnoreLocks,
 }
 
 pub(crate) struct KeyUsage {
     pub(crate) lock_behavior: LockBehavior,
     pub(crate) lock_requester: LockRequester,
-    /// The locks that the transaction holds in this slot. They override later reservations for blocked clients.
+    /// The transaction's locks in this slot. It may use these keys even if later reserved for a blocked client.
     pub(crate) owned_locks: Vec<KeyLock>,
     /// The keys that the call has used so far. For a plain command, recorded only while any lock exists.
     pub(crate) keys: RefCell<Vec<KeyLock>>,
     pub(crate) lock_conflict: Cell<Option<Conflict>>,
-    /// The latest past and the earliest future expiry time among a transaction's keys.
+    /// Among a transaction's keys: when the last expired key expired, and when the next key will expire.
     pub(crate) nearest_expiries: Cell<(u64, u64)>,
     pub(crate) has_read_clock: Cell<bool>,
-    /// Whether the call belongs to a blocked client, for which a key may be reserved while it queues for a lock.
+    /// Whether this is a blocking command such as `BLPOP`. A key may be reserved for it while it waits for a lock.
     pub(crate) is_blocked_client: bool,
     /// The state of a transaction step that covers all slots of its group (`commands/cross/grouped.rs`), if one runs.
     pub(crate) group_txn_step: Option<Box<GroupTxnStep>>,
 }
 
-/// The progress of a transaction step that runs the requests for all slots of one group.
+/// The progress of a two-phase commit step that handles all of a transaction's slots in this Raft group at once.
 #[derive(Default)]
 pub(crate) struct GroupTxnStep {
-    /// The writes, encoded for the prepare record. `None` in the primary slot, where writes apply immediately.
-    pub(crate) writes: Option<Vec<u8>>,
+    /// The encoded writes to store until the commit. `None` in the slot that decides it, which applies them at once.
+    pub(crate) encoded_writes: Option<Vec<u8>>,
     /// The number of commands that this transaction step has run. It selects each command's random sequence.
     pub(crate) command_count: u32,
-    /// Whether a request could not be prepared for the whole group at once, so each slot must be prepared separately.
-    pub(crate) needs_per_slot_steps: bool,
-    /// Whether preparing the whole group was aborted because the replies were too large, which the coordinator is told.
-    pub(crate) has_large_reply: bool,
+    /// Whether the transaction must send one prepare request per slot, because a single one for the group did not work.
+    pub(crate) must_prepare_each_slot: bool,
+    /// Whether a prepare of several of the group's slots at once was aborted because its replies were too large. This
+    /// is reported to the transaction's coordinator.
+    pub(crate) is_reply_too_large: bool,
 }
 
 impl KeyUsage {
     pub(crate) const fn new(lock_behavior: LockBehavior) -> Self {
         Self {
             lock_behavior,
-            lock_requester: LockRequester { owner: None, priority: None },
+            lock_requester: LockRequester { owner_id: None, priority: None },
             owned_locks: Vec::new(),
             keys: RefCell::new(Vec::new()),
             lock_conflict: Cell::new(None),

@@ -26,7 +26,7 @@ use super::arguments::Args;
 use super::failure::{CROSS_SLOT, Failure, Outcome, WRONG_TYPE, limit_error};
 use super::key_usage::{KeyUsage, LockBehavior};
 use super::ready_keys::ReadyKeys;
-use super::remote::RemoteCalls;
+use super::remote::CrossSlotRequests;
 use super::reply::Reply;
 use super::wait::WaitAttempt;
 use super::work;
@@ -46,15 +46,15 @@ pub(crate) struct Keyspace<'a> {
     state_access: StateAccess<'a>,
     /// The function that runs any command. Scripts and transactions use it, so no handler imports the handler table.
     pub(crate) dispatcher: Handler,
-    /// The original command dispatcher, kept while a transaction that covers a whole group overrides `dispatcher`.
-    pub(crate) base_dispatcher: Handler,
+    /// The normal command dispatcher, saved while a transaction step on several slots has replaced it.
+    pub(crate) original_dispatcher: Handler,
     /// The call's slot, whose clock is used. In a multi-slot call, the slot of the current command's first key.
     pub(crate) slot: Slot,
     pub(crate) scope: Scope,
     pub(crate) log_origin: GroupLogPosition,
     pub(crate) limits: &'a Limits,
     pub(crate) budget: MemoryBudget,
-    /// The call's temporary memory in bytes, excluding keys, undo data and `remote_calls` (see `memory`).
+    /// The call's temporary memory in bytes, excluding keys, undo data and `cross_slot_requests` (see `memory`).
     pub(crate) working_memory_bytes: usize,
     /// Whether the call stores user data, and so may not use the memory that is reserved for calls that store none.
     pub(crate) adds_data: bool,
@@ -68,37 +68,36 @@ pub(crate) struct Keyspace<'a> {
     /// Whether a blocking command may wait.
     pub(crate) wait_attempt: WaitAttempt,
     /// The stream IDs after which a blocked `XREAD` reads when it runs again; otherwise empty.
-    pub(crate) stream_positions: Vec<StreamId>,
+    pub(crate) xread_after_ids: Vec<StreamId>,
     /// The milliseconds until a blocked command can be served, if the passage of time alone will unblock it.
     pub(crate) unblocks_in_ms: Option<u64>,
     /// The collections that this call has created and that clients may be blocked on.
     pub(crate) ready_keys: ReadyKeys,
     /// The keyspace events chosen by the handler, for a command whose table row does not specify them.
-    pub(crate) handler_events: &'static [EventType],
-    /// The owner ID under which the call's chunked data is stored; `None` unless client and cluster support chunked
-    /// replies.
+    pub(crate) handler_keyspace_events: &'static [EventType],
+    /// Identifies who owns this command's stored chunks; `None` if the client or cluster cannot use chunked replies.
     pub(crate) chunk_owner: Option<Owner>,
     /// The string length limit in bytes: the gateway's `proto-max-bulk-len`, if that is below the default.
     pub(crate) string_bytes_max: usize,
     /// A `SET` value that was uploaded in chunks. The next string write stores it instead of its value argument.
-    pub(crate) uploaded_value: Option<LongString>,
+    pub(crate) uploaded_set_value: Option<LongString>,
     /// Whether a remote or locked key rolls the call back, so the client can rerun it as a cross-group transaction.
     pub(crate) may_cross_groups: bool,
     /// The call's requests to other slots, and their replies. Set only in a cross-group transaction's primary slot.
-    pub(crate) remote_calls: Option<Box<RemoteCalls>>,
-    /// During a trial run at a gateway: the state that the dispatcher needs to fetch keys (`commands/trial_run`).
+    pub(crate) cross_slot_requests: Option<Box<CrossSlotRequests>>,
+    /// Set while a gateway runs a transaction on copies of keys: the state for fetching them (`commands/trial_run`).
     pub(crate) trial_run_state: Option<Box<dyn Any>>,
-    /// The slot range to which keyspace-wide commands are restricted during a transaction step.
+    /// The slots that a command such as `DBSIZE` sees while it runs as one part of a cross-group transaction.
     pub(crate) slot_range: Option<RangeInclusive<Slot>>,
-    /// The length of the header for the transaction's coordinator that precedes the client's reply.
+    /// The number of bytes at the start of the reply that are for the transaction's coordinator, not for the client.
     pub(crate) reply_header_len: usize,
     pub(crate) key_usage: KeyUsage,
     /// Whether a popped element could not be pushed back because its key is locked.
     pub(crate) has_lock_conflict: bool,
     pub(crate) has_used_other_slots: Cell<bool>,
-    random_draw_count: Cell<u64>,
+    random_numbers_drawn: Cell<u64>,
     /// Whether random seeds include the slot, as fixed at a transaction's prepare so that an upgrade cannot change it.
-    pub(crate) pinned_seeds_per_slot: Option<bool>,
+    pub(crate) rng_seed_includes_slot: Option<bool>,
 }
 
 /// A function that executes a command whose arity and keys are already checked. On failure it changes nothing.
@@ -169,7 +168,7 @@ impl<'a> Keyspace<'a> {
         Self {
             state_access,
             dispatcher,
-            base_dispatcher: dispatcher,
+            original_dispatcher: dispatcher,
             slot,
             scope: Scope::of(0),
             log_origin,
@@ -182,23 +181,23 @@ impl<'a> Keyspace<'a> {
             read_keys: None,
             script_sources: BTreeMap::new(),
             wait_attempt: WaitAttempt::NoWait,
-            stream_positions: Vec::new(),
+            xread_after_ids: Vec::new(),
             unblocks_in_ms: None,
             ready_keys: ReadyKeys::new(),
-            handler_events: &[],
+            handler_keyspace_events: &[],
             chunk_owner: None,
             string_bytes_max: usize::MAX,
-            uploaded_value: None,
+            uploaded_set_value: None,
             may_cross_groups: false,
-            remote_calls: None,
+            cross_slot_requests: None,
             trial_run_state: None,
             slot_range: None,
             reply_header_len: 0,
-            key_usage: KeyUsage::new(LockBehavior::Command),
+            key_usage: KeyUsage::new(LockBehavior::WaitWithoutLocking),
             has_lock_conflict: false,
             has_used_other_slots: Cell::new(false),
-            random_draw_count: Cell::new(0),
-            pinned_seeds_per_slot: None,
+            random_numbers_drawn: Cell::new(0),
+            rng_seed_includes_slot: None,
         }
     }
 
@@ -225,8 +224,8 @@ impl<'a> Keyspace<'a> {
         self.rules().knows_commands_of(command.version)
     }
 
-    /// Splits off the prefix that selects a command's database and permitted slots. Before cluster version 3, the
-    /// prefix counts as an unknown command.
+    /// Splits off the `[ACROSS] [IN database]` prefix, which selects a command's permitted slots and its database.
+    /// Cluster versions before 3 leave it in place, so that it fails as an unknown command.
     #[inline]
     pub(crate) fn split_scope_prefix<'c, 'd>(
         &self,
@@ -240,14 +239,14 @@ impl<'a> Keyspace<'a> {
         self.check_key_length(key)?;
         match Slot::of_key(key) {
             slot if slot == self.slot => Ok(()),
-            _ if !self.scope.is_across || self.remote_calls.is_some() => Err(CROSS_SLOT),
+            _ if !self.scope.is_across || self.cross_slot_requests.is_some() => Err(CROSS_SLOT),
             slot => self.check_slot_served(slot),
         }
     }
 
     #[inline]
     pub(crate) fn check_key_length(&self, key: &[u8]) -> Outcome {
-        let (length, key_max) = (key.len(), self.tables().context().key_len_max());
+        let (length, key_max) = (key.len(), self.tables().log_context().key_len_max());
         if length > key_max {
             return Err(limit_error(format!("ERR the key has {length} bytes: {key_max} at most")));
         }
@@ -262,11 +261,10 @@ impl<'a> Keyspace<'a> {
             _ if self.slot_range.as_ref().is_some_and(|range| !range.contains(&slot)) => {
                 Err(Failure::SlotNotServed)
             }
-            // A command that runs under its pipeline's lock may not use other slots: the lock orders only the declared
-            // ones.
+            // A pipeline's lock keeps order only on the slots that its commands declared, so reject any other slot.
             tables
                 if self.may_cross_groups
-                    && tables.accessible_locked_slot().is_some_and(|own| own != slot) =>
+                    && tables.slot_locked_by_caller().is_some_and(|own| own != slot) =>
             {
                 Err(Failure::Locked)
             }
@@ -297,7 +295,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Exempts the internal record that was just stored from the memory limit.
-    pub(crate) fn exempt_record_from_limit(&mut self) {
+    pub(crate) fn exempt_from_memory_limit(&mut self) {
         let tables = self.tables().memory();
         self.budget.exempt_growth_from_limit(tables);
     }
@@ -313,30 +311,29 @@ impl<'a> Keyspace<'a> {
     /// Starts counting instructions against the limits of this command, transaction or script.
     #[inline]
     pub(crate) fn start_work_meter(&self) {
-        work::start_meter(self.work_max(), work::meter_policy(self.rules()));
+        work::start_meter(self.work_max(), work::command_work_limits(self.rules()));
     }
 
     /// Returns the behaviours that the current cluster version enables.
     #[inline]
     pub(crate) fn rules(&self) -> Rules {
-        self.tables().context().rules
+        self.tables().log_context().rules
     }
 
     /// Refuses a string or an element of `length` bytes, if that is too long.
     #[inline]
     pub(crate) fn check_value_length(&self, length: usize) -> Outcome {
-        let length_max = self.tables().context().value_len_max();
+        let length_max = self.tables().log_context().value_len_max();
         if length > length_max { Err(Failure::TooLarge) } else { Ok(()) }
     }
 
     /// Refuses to extend a string to `length` bytes, if that is too long.
     #[inline]
-    pub(crate) fn check_extended_length(&self, length: usize) -> Outcome {
+    pub(crate) fn check_new_string_length(&self, length: usize) -> Outcome {
         if length > self.string_bytes_max {
-            Err(Failure::TooLarge)
-        } else {
-            self.check_value_length(length)
+            return Err(Failure::TooLarge);
         }
+        self.check_value_length(length)
     }
 
     /// Returns the slot of `key`, which must already have been validated.
@@ -361,60 +358,60 @@ impl<'a> Keyspace<'a> {
 
     #[inline]
     fn slot_and_name<'k>(&self, key: &'k [u8]) -> (Slot, Name<'k>) {
-        (self.slot_of(key), Name { database: self.scope.database, ..Name::of_key(key) })
+        (self.slot_of(key), Name { database: self.scope.database, ..Name::of_user_key(key) })
     }
 
     #[inline]
     fn key_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
         let (slot, name) = self.slot_and_name(key);
-        self.tables_mut().live_cursor(slot, name)
+        self.tables_mut().live_key_cursor(slot, name)
     }
 
     /// Returns a random number below `end`. In a log entry it is derived from the call's log position.
     pub(crate) fn random_below(&self, end: usize) -> usize {
         meter::charge(40);
         let draws = match self.state_access {
-            StateAccess::Read(state) => &state.random_draw_count,
-            StateAccess::Write(_) => &self.random_draw_count,
+            StateAccess::Read(state) => &state.random_numbers_drawn,
+            StateAccess::Write(_) => &self.random_numbers_drawn,
         };
-        let Position { index, position } = self.log_origin.log_position;
-        let words = [index.0, position.into(), draws.replace(draws.get() + 1)];
+        let Position { index, within_entry } = self.log_origin.log_position;
+        let words = [index.0, within_entry.into(), draws.replace(draws.get() + 1)];
         let mut seed = self.tables().now_ms(self.slot);
-        if self.seeds_rng_per_slot() {
-            // Hash the time into the seed, or it would cancel out against the log index. Include the slot, because two
-            // groups may have the same time and index.
+        if self.rng_seed_includes_slot() {
+            // Hash the time first: XORed directly with the log index, different pairs would give the same random
+            // number. Include the slot, because two groups may have the same time and index.
             seed = content_hash::of_words(0, &[seed, self.slot.number().into()]);
         }
         usize::try_from(content_hash::of_words(seed, &words) % end as u64).expect("below `end`")
     }
 
-    /// Returns whether the random seed includes the slot. Depends on the cluster version, but is always true for reads.
-    pub(crate) fn seeds_rng_per_slot(&self) -> bool {
-        self.pinned_seeds_per_slot
+    /// Whether each slot gets its own random seed. Always true for reads; for writes it depends on the cluster version.
+    pub(crate) fn rng_seed_includes_slot(&self) -> bool {
+        self.rng_seed_includes_slot
             .unwrap_or_else(|| self.rules().separates_draws() || !self.is_in_log_entry())
     }
 
-    pub(crate) fn set_rng_position(&self, ordinal: u64) {
-        self.random_draw_count.set(ordinal);
+    pub(crate) fn set_random_numbers_drawn(&self, ordinal: u64) {
+        self.random_numbers_drawn.set(ordinal);
     }
 
-    /// Returns the slot's time, in milliseconds since the Unix epoch.
+    /// Returns the current time in milliseconds, on the clock by which the keys of this slot expire.
     pub(crate) fn now_ms(&self) -> u64 {
         self.key_usage.has_read_clock.set(true);
         self.tables().now_ms(self.slot)
     }
 
     /// Returns the offset from the slot's log time to wall-clock time, in milliseconds.
-    pub(crate) fn wall_offset_ms(&self) -> i64 {
-        self.tables().wall_offset_ms(self.slot)
+    pub(crate) fn log_to_wall_ms(&self) -> i64 {
+        self.tables().log_to_wall_ms(self.slot)
     }
 
     /// Returns the wall-clock time in Unix milliseconds. Unlike slot time, it is comparable across slots and backups.
     pub(crate) fn unix_ms(&self) -> u64 {
-        self.now_ms().saturating_add_signed(self.wall_offset_ms())
+        self.now_ms().saturating_add_signed(self.log_to_wall_ms())
     }
 
-    /// Returns the slot's time in Unix milliseconds, as the signed integer that Redis uses for expiries.
+    /// Returns the time against which this slot's keys expire, in Unix milliseconds, signed like Redis' expiry times.
     pub(crate) fn now(&self) -> i64 {
         self.now_ms().cast_signed()
     }
@@ -426,8 +423,8 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Returns an internal record of the call's slot.
-    pub(crate) fn record(&self, key: &[u8]) -> Option<&Entry> {
-        self.tables().live_entry(self.slot, Name::of_record(key))
+    pub(crate) fn internal_record(&self, key: &[u8]) -> Option<&Entry> {
+        self.tables().live_entry(self.slot, Name::of_internal_record(key))
     }
 
     /// Returns a key's string. Fails if the key holds another type.
@@ -442,7 +439,7 @@ impl<'a> Keyspace<'a> {
         if self.tables().tracks_usage() {
             self.protect_from_eviction(key, entry);
         }
-        let lookups = &self.state().lookups;
+        let lookups = &self.state().lookup_counts;
         lookups.set(lookups.get().with_hit_or_miss(entry.is_some()));
         entry
     }
@@ -493,11 +490,10 @@ impl<'a> Keyspace<'a> {
         current: Collection<'e>,
         names: Option<&[&[u8]]>,
     ) -> Collection<'e> {
-        if current.has_deadlines() {
-            self.tables().hide_expired_fields(self.slot_of(key), current, names)
-        } else {
-            current
+        if !current.has_deadlines() {
+            return current;
         }
+        self.tables().hide_expired_fields(self.slot_of(key), current, names)
     }
 
     /// Counts a key's fields that have expired but are not removed yet. The key's version does not reflect them.
@@ -526,11 +522,16 @@ impl<'a> Keyspace<'a> {
 
     /// Sets a key to a collection without an expiry, or removes the key if the collection is empty.
     pub(crate) fn store_collection(&mut self, key: &[u8], collection: Collection<'_>) {
-        self.store_until(key, collection, 0);
+        self.store_with_expiry(key, collection, 0);
     }
 
     /// Like [`Self::store_collection`], with an expiry.
-    pub(crate) fn store_until(&mut self, key: &[u8], collection: Collection<'_>, expiry: u64) {
+    pub(crate) fn store_with_expiry(
+        &mut self,
+        key: &[u8],
+        collection: Collection<'_>,
+        expiry: u64,
+    ) {
         self.signal_key_ready(key, collection.kind());
         self.key_cursor(key).put_collection(collection, expiry);
     }
@@ -541,12 +542,12 @@ impl<'a> Keyspace<'a> {
             self.signal_key_ready(key, kind);
         }
         let expiry = if expiry == 0 { 0 } else { expiry.saturating_add_signed(lag_ms).max(1) };
-        self.key_cursor(key).put_copy(entry, lag_ms, expiry);
+        self.key_cursor(key).copy_value_from(entry, lag_ms, expiry);
     }
 
     /// Schedules the clients blocked on `key` to be served after the call.
     pub(crate) fn signal_key_ready(&mut self, key: &[u8], kind: Kind) {
-        if self.tables().slot_totals(self.slot_of(key)).0.transient_count > 0 {
+        if self.tables().slot_totals(self.slot_of(key)).0.transient_record_count > 0 {
             self.ready_keys.push(kind, self.scope.database, key);
         }
     }
@@ -567,14 +568,14 @@ impl<'a> Keyspace<'a> {
 
     /// Sets a key to a string that expires at `expiry`, or never if that is 0.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8], expiry: u64) {
-        match self.uploaded_value.take() {
+        match self.uploaded_set_value.take() {
             Some(string) => self.put_long_string(key, string, expiry),
             None => self.key_cursor(key).put_with_expiry(value, expiry),
         }
     }
 
     pub(crate) fn put_keeping_ttl(&mut self, key: &[u8], value: &[u8]) {
-        match self.uploaded_value.take() {
+        match self.uploaded_set_value.take() {
             Some(string) => self.put_long_string(key, string, self.expiry(key)),
             None => self.key_cursor(key).put_keep_ttl(value),
         }
@@ -586,14 +587,14 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Sets an internal record of the call's slot.
-    pub(crate) fn put_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
-        self.record_cursor(key).put_with_expiry(value, expiry);
+    pub(crate) fn put_internal_record(&mut self, key: &[u8], value: &[u8], expiry: u64) {
+        self.internal_record_cursor(key).put_with_expiry(value, expiry);
     }
 
     /// Returns a cursor for changing an internal record of the call's slot.
-    pub(crate) fn record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
+    pub(crate) fn internal_record_cursor<'k>(&'k mut self, key: &'k [u8]) -> KeyCursor<'k> {
         let slot = self.slot;
-        self.tables_mut().live_cursor(slot, Name::of_record(key))
+        self.tables_mut().live_key_cursor(slot, Name::of_internal_record(key))
     }
 
     /// Gives a key another expiry, or none if it is 0.
@@ -619,9 +620,8 @@ impl<'a> Keyspace<'a> {
 
     /// Like [`Self::write_at`], but does not mark the key as changed if the bytes are already equal.
     pub(crate) fn write_if_changed(&mut self, key: &[u8], at: usize, bytes: &[u8]) {
-        let current = self.entry(key).and_then(Entry::text);
-        if !current.is_some_and(|current| current.matches_at(at, bytes)) || !self.has_watch_marks()
-        {
+        let current = self.entry(key).and_then(Entry::as_string);
+        if !current.is_some_and(|it| it.matches_at(at, bytes)) || !self.has_watch_marks() {
             self.write_at(key, at, bytes);
         }
     }
@@ -635,7 +635,7 @@ impl<'a> Keyspace<'a> {
     /// Marks a watched key that does not exist, so that `EXEC` detects if it is created and deleted again.
     pub(crate) fn mark_watched(&mut self, key: &[u8]) {
         let ((slot, name), position) =
-            (self.slot_and_name(key), self.log_origin.log_position.position);
+            (self.slot_and_name(key), self.log_origin.log_position.within_entry);
         self.key_cursor(key);
         self.tables_mut().add_watcher(slot, name, position);
     }
@@ -649,13 +649,13 @@ impl<'a> Keyspace<'a> {
     /// Drops the `WATCH` mark of a missing key, because the key existed briefly.
     pub(crate) fn remove_watch_mark(&mut self, key: &[u8]) {
         let (slot, name) = self.slot_and_name(key);
-        let hash = self.tables().stored_name(slot, name).hash();
+        let hash = self.tables().key_name_after_swapdb(slot, name).hash();
         self.tables_mut().remove_watch_mark(slot, hash);
     }
 
     /// Returns whether the cluster version stores a marker record when a client `WATCH`es a missing key.
     pub(crate) fn has_watch_marks(&self) -> bool {
-        self.tables().context().has_watch_marks()
+        self.tables().log_context().has_watch_marks()
     }
 
     /// Removes a key; returns whether it was there.
@@ -667,21 +667,19 @@ impl<'a> Keyspace<'a> {
 
     /// Returns whether to use the Redis-compatible replies where cluster version 1 differed. A log entry's replies are
     /// cached in the replicated state, so they depend on the entry's cluster version.
-    pub(crate) fn uses_redis_reply_fixes(&self) -> bool {
-        match &self.state_access {
-            StateAccess::Read(_) => true,
-            StateAccess::Write(state) => state.tables.context().rules.corrects_first_replies(),
-        }
+    pub(crate) fn has_redis_compatible_replies(&self) -> bool {
+        !self.is_in_log_entry() || self.rules().corrects_first_replies()
     }
 
     /// Returns whether exceeding a limit rolls back a whole script or transaction. In older cluster versions only the
     /// offending command fails.
-    pub(crate) fn rolls_back_on_limit(&self) -> bool {
+    pub(crate) fn rolls_back_if_over_limit(&self) -> bool {
         self.rules().undoes_calls()
     }
 
     pub(crate) const fn reply_bytes_max(&self) -> usize {
-        if self.chunk_owner.is_some() { self.limits.long_reply_max } else { self.limits.reply_max }
+        let may_be_long = self.chunk_owner.is_some();
+        if may_be_long { self.limits.long_reply_max } else { self.limits.reply_max }
     }
 
     pub(crate) fn work_max(&self) -> u64 {
@@ -727,5 +725,5 @@ impl<'a> Keyspace<'a> {
 }
 
 fn entry_as_string(entry: Option<&Entry>) -> Outcome<Option<StrRef<'_>>> {
-    entry.map(|entry| entry.text().ok_or(WRONG_TYPE)).transpose()
+    entry.map(|entry| entry.as_string().ok_or(WRONG_TYPE)).transpose()
 }

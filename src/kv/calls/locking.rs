@@ -16,8 +16,8 @@ impl Keyspace<'_> {
     #[inline]
     fn checks_locks(&self) -> bool {
         match self.key_usage.lock_behavior {
-            LockBehavior::Command => self.tables().has_locks(),
-            role => role == LockBehavior::Transaction,
+            LockBehavior::WaitWithoutLocking => self.tables().has_locks(),
+            role => role == LockBehavior::WaitAndLockKeys,
         }
     }
 
@@ -39,7 +39,7 @@ impl Keyspace<'_> {
             | Id::CALL_RANDOMSLOT
             | Id::CALL_SCANSLOT
             | Id::CALL_SCANSLOTS
-            | Id::CALL_SLOTHASH => self.check_lock(KeyLock::of_slot(self.slot, mode)),
+            | Id::CALL_SLOTHASH => self.check_lock(KeyLock::of_whole_slot(self.slot, mode)),
             Id::CALL_SWAPSLOTS => self.check_lock(KeyLock::of_all_slots(mode)),
             // The check continues after a conflict, so that the command waits for all its keys at once.
             _ => {
@@ -53,7 +53,7 @@ impl Keyspace<'_> {
         if !self.checks_locks() {
             return Ok(());
         }
-        let (tables, slot, name) = (self.tables(), self.slot_of(key), Name::of_key(key));
+        let (tables, slot, name) = (self.tables(), self.slot_of(key), Name::of_user_key(key));
         if is_planted(PlantedBug::HeldNeighbourUsed) && slot != self.slot
             || is_planted(PlantedBug::HeldSlotRead) && !self.is_in_log_entry()
             || is_planted(PlantedBug::AbsentKeyUnlocked) && !self.contains(key)
@@ -62,13 +62,13 @@ impl Keyspace<'_> {
         }
         let (at, name) =
             (Location { slot, hash: name.hash() }, Name { database: self.scope.database, ..name });
-        if self.key_usage.lock_behavior == LockBehavior::Transaction
-            && let Some(entry) = tables.entry_if_may_expire(slot, name)
+        if self.key_usage.lock_behavior == LockBehavior::WaitAndLockKeys
+            && let Some(entry) = tables.entry_if_slot_has_ttls(slot, name)
         {
             let to_unix_ms =
-                |deadline: u64| deadline.saturating_add_signed(tables.wall_offset_ms(slot));
+                |deadline: u64| deadline.saturating_add_signed(tables.log_to_wall_ms(slot));
             let [passed, upcoming] =
-                tables.last_and_next_expiry(slot, entry).map(|it| it.map(to_unix_ms));
+                tables.previous_and_next_expiry(slot, entry).map(|it| it.map(to_unix_ms));
             self.key_usage.nearest_expiries.update(|(last, next)| {
                 (last.max(passed.unwrap_or(0)), next.min(upcoming.unwrap_or(u64::MAX)))
             });
@@ -76,24 +76,23 @@ impl Keyspace<'_> {
         self.check_lock(required_lock(tables, at, name, mode))
     }
 
-    /// Records that a TTL in a reply stays accurate for `millis` more. A transaction that locks its keys later than
-    /// that reruns with a newer timestamp, which otherwise could predate the moment when the TTL was set.
-    pub(crate) fn record_ttl_validity(&self, millis: i64) {
-        if self.key_usage.lock_behavior == LockBehavior::Transaction
-            && self.rules().dates_remaining_lifetimes()
-        {
+    /// Records that the TTL which a reply reports is correct for another `millis`. If the transaction gets its locks
+    /// later, it reruns with a newer timestamp. Otherwise it might measure the TTL from before the TTL was even set.
+    pub(crate) fn record_ttl_reply_valid_for(&self, millis: i64) {
+        let locks_keys = self.key_usage.lock_behavior == LockBehavior::WaitAndLockKeys;
+        if locks_keys && self.rules().dates_remaining_lifetimes() {
             let end = self.unix_ms().saturating_add_signed(millis + 1);
             self.key_usage.nearest_expiries.update(|(last, next)| (last, next.min(end)));
         }
     }
 
-    /// Records that the call uses the keys covered by `key`, and fails if a conflicting lock is held on any of them.
+    /// Records that the command needs the lock `key`, and fails if someone else holds a conflicting lock.
     pub(crate) fn check_lock(&self, key: KeyLock) -> Outcome {
         if !self.checks_locks() {
             return Ok(());
         }
         let mut keys = self.key_usage.keys.borrow_mut();
-        if keys.len() >= 2 * KeyLock::LIST_MAX {
+        if keys.len() >= 2 * KeyLock::LOCKS_PER_RECORD_MAX {
             KeyLock::normalize(&mut keys);
         }
         keys.push(key);
@@ -102,18 +101,21 @@ impl Keyspace<'_> {
 
     pub(crate) fn lock_conflict(&self, key: KeyLock) -> Option<Conflict> {
         let KeyUsage { lock_requester, ref owned_locks, .. } = self.key_usage;
-        let conflict = lock_requester.blocking_lock(self.tables(), key)?;
-        if key.is_within(owned_locks) {
-            LockRequester { priority: Some(0), ..lock_requester }.blocking_lock(self.tables(), key)
+        let conflict = lock_requester.conflicting_lock(self.tables(), key)?;
+        if key.is_covered_by_any(owned_locks) {
+            LockRequester { priority: Some(0), ..lock_requester }
+                .conflicting_lock(self.tables(), key)
         } else {
             Some(conflict)
         }
     }
 
-    /// Fails unless this group has all slots, the command may use them all, and no lock prevents reading them.
+    /// Checks that a command may read the whole keyspace here: this group must own every slot, the command must be
+    /// allowed to cross slots, and no lock may block the read.
     pub(crate) fn check_all_slots_readable(&self) -> Outcome {
         let (tables, key) = (self.tables(), KeyLock::of_all_slots(LockMode::Shared));
-        if !(self.scope.is_across && tables.owns_all_slots()) || self.remote_calls.is_some() {
+        if !(self.scope.is_across && tables.owns_all_slots()) || self.cross_slot_requests.is_some()
+        {
             return Err(Failure::SlotNotServed);
         }
         match tables.has_locked_slots() {
@@ -123,7 +125,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Runs `work` with `usage` as the call's lock-tracking state. Returns the result and the updated `usage`.
+    /// Runs `work`, recording in `usage` which keys it uses, for lock checks. Returns the result and `usage`.
     pub(crate) fn with_key_usage<T>(
         &mut self,
         usage: KeyUsage,
@@ -134,10 +136,11 @@ impl Keyspace<'_> {
         (result, std::mem::replace(&mut self.key_usage, before))
     }
 
-    /// Aborts a multi-slot transaction step, so the transaction falls back to one step per slot. Scripts cannot catch this.
+    /// Aborts a transaction request that covers all of a group's slots at once, so that the transaction is retried with
+    /// one request per slot. Scripts cannot catch this error.
     #[cold]
     pub(crate) fn abort_group_txn_step(&mut self) -> Failure {
-        self.key_usage.group_txn_step.iter_mut().for_each(|it| it.needs_per_slot_steps = true);
+        self.key_usage.group_txn_step.iter_mut().for_each(|it| it.must_prepare_each_slot = true);
         Failure::Locked
     }
 
@@ -146,8 +149,8 @@ impl Keyspace<'_> {
     pub(crate) fn encode_locks_to_await(&self) -> Vec<u8> {
         let Some(conflict) = self.key_usage.lock_conflict.get() else { return Vec::new() };
         let mut keys = self.key_usage.keys.take();
-        // A blocked client waits for one specific lock. Waiting for all locks on its keys would include its own
-        // reservation.
+        // A blocked client waits only for the lock that stopped it. It may itself have reserved one of its keys, so by
+        // waiting for all locks on them it would wait for itself.
         if self.key_usage.lock_requester.priority.is_some() {
             keys.clear();
         }

@@ -34,7 +34,7 @@ impl Keyspace<'_> {
         if !self.charges_working_memory() {
             return 0;
         }
-        let remote = self.remote_calls.as_ref().map_or(0, |remote| remote.memory_bytes());
+        let remote = self.cross_slot_requests.as_ref().map_or(0, |remote| remote.memory_bytes());
         (self.working_memory_bytes + remote).saturating_sub(UNCOUNTED_WORKING_BYTES)
     }
 
@@ -62,7 +62,7 @@ impl Keyspace<'_> {
         Ok(self.budget.check_mid_call(self.used_bytes() + bytes as u64)?)
     }
 
-    /// Like [`Self::check_memory`], but for working memory, which older cluster versions do not count.
+    /// Like [`Self::check_memory`], but for a command's temporary memory, which older cluster versions do not count.
     pub(crate) fn check_working_memory(&self, bytes: usize) -> Outcome {
         let bytes = bytes.saturating_sub(UNCOUNTED_WORKING_BYTES);
         let counts = self.charges_working_memory() && bytes + self.working_memory() > 0;
@@ -75,34 +75,33 @@ impl Keyspace<'_> {
         if self.adds_data { Ok(self.budget.check_maxmemory(self.tables())?) } else { Ok(()) }
     }
 
-    /// Checks `maxmemory` after transaction `nonce` has tentatively run its writes, before they are rolled back and
-    /// stored as prepared. `before`: the size of all data before the writes.
-    pub(crate) fn check_prepare_maxmemory(&mut self, nonce: u64, before: u64) -> Outcome {
+    /// Checks `maxmemory` while preparing the transaction with ID `nonce`. Preparing runs its writes, undoes them, and
+    /// stores them for the commit; call this before the undo. `before`: the size of all data before the writes.
+    pub(crate) fn check_maxmemory_at_prepare(&mut self, nonce: u64, before: u64) -> Outcome {
         let slot = self.slot;
-        let State { tables, pending_removals, .. } = self.state_mut();
+        let State { tables, pending_txn_removals, .. } = self.state_mut();
         let after = tables.total_data().bytes;
-        pending_removals.record(tables, slot, nonce, before.saturating_sub(after));
+        pending_txn_removals.record(tables, slot, nonce, before.saturating_sub(after));
         self.check_maxmemory()?;
-        // The transaction's prepare records in the group's other slots are padded to the size that their writes will
-        // add. Only a nearly full group has to search for those records.
+        // Also count what this transaction has prepared in the group's other slots: each of those records is padded to
+        // the size that its writes will add. Skip the search for them unless the group is nearly full.
         let (tables, budget) = (self.tables(), &self.budget);
         let records = tables.memory().saturating_sub(after);
-        if !self.adds_data
-            || after <= before
-            || budget.check_data_with_extra(tables, records).is_ok()
-        {
+        let grows_data = self.adds_data && after > before;
+        if !grows_data || budget.check_maxmemory_with_extra(tables, records).is_ok() {
             return Ok(());
         }
         let locks = tables.locks().filter(|it| it.kind == LockKind::Prepared && it.owner == nonce);
         let prepared =
-            locks.filter_map(|it| tables.lock_record(it)?.text()).map(|it| it.len() as u64);
-        Ok(budget.check_data_with_extra(tables, prepared.sum())?)
+            locks.filter_map(|it| tables.lock_record(it)?.as_string()).map(|it| it.len() as u64);
+        Ok(budget.check_maxmemory_with_extra(tables, prepared.sum())?)
     }
 
-    /// Returns a reply size that is sure to fit in memory, for commands that can return less. This lets clients drain a
-    /// full node.
+    /// Returns a reply size that is sure to fit in memory, for commands that may return fewer elements than asked.
+    /// Clients can then still consume data from a node whose memory is full.
     pub(crate) fn affordable_reply_bytes(&self) -> usize {
-        // Use a quarter of the free memory: delivered stream entries may take three times their size in the pending list.
+        // Allow the reply a quarter of the free memory. The rest is for the consumer group's pending list, where the
+        // delivered stream entries may take three times their size.
         let headroom = self.budget.free_bytes_if_last_attempt(self.tables().memory());
         headroom.map_or(usize::MAX, |bytes| to_usize(bytes / 4))
     }
@@ -118,29 +117,29 @@ impl Keyspace<'_> {
         if !self.rules().meters_calls() {
             return Ok(());
         }
-        work::check_limits(0)?;
-        self.check_memory(to_usize(result.memory_cost().under(self.rules())))
+        work::check_work_limits(0)?;
+        self.check_memory(to_usize(result.memory_cost().bytes_for(self.rules())))
     }
 
     /// Creates an empty reply in `buffer`, for a script or another command to read. It may use only half of the
     /// available memory, because the reader makes a copy.
     #[inline]
-    pub(crate) fn inner_reply(&self, buffer: Vec<u8>) -> Reply {
+    pub(crate) fn new_nested_reply(&self, buffer: Vec<u8>) -> Reply {
         let limit = self.reply_limit(self.rules().has_long_values(), self.free_bytes() / 2);
         Reply::new_nested(buffer, limit)
     }
 
-    /// Creates an empty reply for a blocked client. It has no memory limit: popped elements only move to the client's
-    /// record.
+    /// Creates an empty reply for a blocked client. It has no memory limit, because a pop needs no new memory: the
+    /// elements only move from the key into the record that holds the client's reply.
     pub(crate) fn new_waiter_reply(&self, buffer: Vec<u8>) -> Reply {
         Reply::new_nested(buffer, self.reply_limit(self.rules().has_long_values(), usize::MAX))
     }
 
-    /// Creates an empty reply for the call's client. It may always be as large as the state, or a full node could not
-    /// serve its values. Whether there is memory to cache it is checked when the call ends.
+    /// Creates an empty reply for the client. A reply may always be as large as the group's data, or a node at its
+    /// memory limit could not return its values. Memory for caching the reply is checked when the call ends.
     #[inline]
     pub(crate) fn new_client_reply(&self, buffer: Vec<u8>) -> Reply {
-        Reply::for_client(buffer, self.client_reply_limit())
+        Reply::new_for_client(buffer, self.client_reply_limit())
     }
 
     fn client_reply_limit(&self) -> ReplyLimit {
@@ -148,21 +147,20 @@ impl Keyspace<'_> {
         if self.is_in_log_entry() {
             return self.reply_limit(may_be_long, free_bytes.max(to_usize(self.tables().memory())));
         }
-        // A read's reply may use this group's share of the node's memory for replies. If it unpacks stream entries, it
-        // may also use the shares of empty groups.
+        // The node's memory for replies to reads is divided among its groups, and this reply may use its group's share.
+        // A reply that decompresses stream entries may also use the shares of groups that have no data.
         let share = to_usize(self.state().read_reply_bytes_max);
         let bound = self.reply_limit(may_be_long, share);
-        let part = || free_bytes / self.state().reads_sharing_budget;
-        if may_be_long {
-            bound.growable_up_to(part().max(share), self.budget.out_of_memory_error())
-        } else {
-            bound
+        if !may_be_long {
+            return bound;
         }
+        let part = free_bytes / self.state().groups_sharing_read_memory;
+        bound.growable_up_to(part.max(share), self.budget.out_of_memory_error())
     }
 
-    /// Returns whether limits derived from the state's size are raised by the bytes that the call unpacks from streams.
+    /// Whether limits that scale with the stored data grow as the command unpacks compactly stored stream entries.
     #[inline]
-    pub(crate) fn unpacking_raises_limits(&self) -> bool {
+    pub(crate) fn stream_decode_raises_limits(&self) -> bool {
         self.rules().credits_unpacked_streams() || !self.is_in_log_entry()
     }
 
@@ -175,7 +173,7 @@ impl Keyspace<'_> {
         let (free_bytes, oom) =
             (free_bytes.max(UNCOUNTED_WORKING_BYTES), self.budget.out_of_memory_error());
         let bound = bound.capped_at(free_bytes, oom);
-        let may_grow = may_be_long && self.unpacking_raises_limits();
+        let may_grow = may_be_long && self.stream_decode_raises_limits();
         if may_grow { bound.growable_up_to(free_bytes, oom) } else { bound }
     }
 }

@@ -6,7 +6,7 @@ use sunstar_base::{Slot, sources};
 use sunstar_commands::{Command, Id};
 use sunstar_store::indexes::{KeyLock, LockMode};
 use sunstar_store::table::{Location, Name};
-use sunstar_txn::envelope::{CallArgs, Envelope, strip_once_envelope};
+use sunstar_txn::envelope::{CallArgs, Envelope, strip_at_most_once_envelope};
 
 use super::arguments::{Args, split_exec_args};
 use super::inline_args::Arguments;
@@ -17,15 +17,13 @@ const NESTING_MAX: u32 = 12;
 /// Returns the lock on `key` in `slot`.
 #[inline]
 pub fn lock_for_key(slot: Slot, key: &[u8], mode: LockMode) -> KeyLock {
-    KeyLock::of_key(Location { slot, hash: Name::of_key(key).hash() }, mode)
+    KeyLock::of_key(Location { slot, hash: Name::of_user_key(key).hash() }, mode)
 }
 
 /// Adds the declared keys of a command or transaction to `locks`. Returns whether the call can use no other keys.
-pub fn collect_declared_locks(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
+pub fn add_locks_for_declared_keys(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
     let Some(args) = arguments_of(call) else { return false };
-    let [b"EXEC", rest @ ..] = unscoped(&args) else {
-        return collect_command_locks(&args, locks);
-    };
+    let [b"EXEC", rest @ ..] = unscoped(&args) else { return collect_command_locks(&args, locks) };
     let Some((watched, queued)) = split_exec_args(rest) else { return false };
     let watched = watched.iter().map(|[key, _]| Location::of_key(key));
     locks.extend(watched.map(|at| KeyLock::of_key(at, LockMode::Exclusive)));
@@ -39,30 +37,30 @@ pub fn collect_declared_locks(call: &[u8], locks: &mut Vec<KeyLock>) -> bool {
 pub(crate) fn collect_command_locks(mut all: CallArgs<'_>, locks: &mut Vec<KeyLock>) -> bool {
     loop {
         all = unscoped(all);
-        let Some(command) = Command::from_call(all).filter(|it| it.arity_ok(all.len())) else {
-            return false;
-        };
+        let command = Command::from_call(all).filter(|it| it.arity_ok(all.len()));
+        let Some(command) = command else { return false };
         let mode = LockMode::new(command.is_read());
         let keys = Args { command, all }.keys();
         locks.extend(keys.map(|key| KeyLock::of_key(Location::of_key(key), mode)));
         match command.id {
-            Id::CALL_ONCE => all = strip_once_envelope(all),
+            Id::CALL_ONCE => all = strip_at_most_once_envelope(all),
             id => return id.is_keyed() && !matches!(id, Id::SORT | Id::SORT_RO),
         }
     }
 }
 
 pub(crate) fn visit_keys(args: &[&[u8]], visit: &mut impl FnMut(&[u8])) {
-    visit_nested(args, NESTING_MAX, visit);
+    visit_nested_command_keys(args, NESTING_MAX, visit);
 }
 
-fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) {
+fn visit_nested_command_keys(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) {
     let Some(depth_left) = depth_left.checked_sub(1) else { return };
     let all = unscoped(args);
     let calls = match (Envelope::read(all), all) {
         (Some(Envelope::MultiClientCalls(calls)), _) => calls,
         (Some(envelope), _) => {
-            return visit_nested(envelope.wrapped_call().unwrap_or_default(), depth_left, visit);
+            let wrapped = envelope.wrapped_call().unwrap_or_default();
+            return visit_nested_command_keys(wrapped, depth_left, visit);
         }
         (_, []) => return,
         (_, [b"EXEC", rest @ ..]) => split_exec_args(rest).unwrap_or_default().1,
@@ -74,7 +72,7 @@ fn visit_nested(args: &[&[u8]], depth_left: u32, visit: &mut impl FnMut(&[u8])) 
     };
     let mut arguments = Arguments::new();
     for call in calls {
-        visit_nested(arguments.parse(call).unwrap_or_default(), depth_left, visit);
+        visit_nested_command_keys(arguments.parse(call).unwrap_or_default(), depth_left, visit);
     }
 }
 

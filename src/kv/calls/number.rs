@@ -56,7 +56,7 @@ impl Decimal {
         }
         let fraction_len = i64::try_from(fraction.len()).ok()?;
         let shift = i64::from(exponent) - fraction_len + FRACTION_DIGITS;
-        let units = scale_digits(digits.trim_start_matches('0').as_bytes(), shift)?;
+        let units = times_power_of_ten(digits.trim_start_matches('0').as_bytes(), shift)?;
         Some(Self(if negative { -units } else { units }))
     }
 
@@ -87,7 +87,7 @@ impl Decimal {
 }
 
 /// Returns `digits` times ten to the power of `shift`, rounded. `digits` must have no leading zeros.
-fn scale_digits(digits: &[u8], shift: i64) -> Option<i128> {
+fn times_power_of_ten(digits: &[u8], shift: i64) -> Option<i128> {
     let length = i64::try_from(digits.len()).ok()?;
     let number = |digits: &[u8]| {
         digits.iter().fold(0_i128, |number, digit| number * 10 + i128::from(digit - b'0'))

@@ -11,8 +11,8 @@ type ReadyKey = (Kind, u8, Rc<[u8]>);
 #[derive(Default)]
 pub(crate) struct ReadyKeys {
     queue: VecDeque<ReadyKey>,
-    /// The interned key names, so that a long key that is queued repeatedly is stored once, as the undo journal
-    /// assumes. `None` in most calls, which saves dropping a set.
+    /// One shared copy of each queued key name, because the undo journal assumes that a long key is stored once however
+    /// often it is queued. Created on first use, so that most calls have no set to drop.
     keys: Option<BTreeSet<Rc<[u8]>>>,
 }
 

@@ -9,22 +9,21 @@ use sunstar_base::resp::{Protocol, Writer};
 use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 
-use super::failure::{Failure, Outcome, limit_error, static_limit};
+use super::failure::{Failure, Outcome, limit_error, static_limit_error};
 use super::float;
 use crate::api::memory_budget::OutOfMemory;
 use crate::state::reply_parts::ReplyParts;
 
-/// The size limit of a multi-element reply that must fit one frame. It leaves space for a transaction's later replies.
+/// The size limit of an array reply that is sent in one frame. It leaves 32 KiB for the other replies of an `EXEC`.
 const MULTI_BULK_BYTES_MAX: usize = CALL_REPLY_MAX - (32 << 10);
 
-const REPLY_TOO_LONG: Failure = static_limit(
+const REPLY_TOO_LONG: Failure = static_limit_error(
     "ERR the reply would exceed 2 MiB: ask for less at a time, or use HSCAN, SSCAN or ZSCAN",
 );
 
-/// A long reply may copy up to `COPY_LIMIT_STATE_FACTOR` times its group's size, enough for any key, plus
-/// `COPY_LIMIT_BASE_BYTES` and the bytes of decoded stream entries. So only a call that repeats data can reach the
-/// limit.
-const COPY_LIMIT_STATE_FACTOR: u64 = 4;
+/// The bytes copied into one reply are limited to this factor times the group's data size, plus `COPY_LIMIT_BASE_BYTES`
+/// and any decoded stream entries. Any key fits, so only a reply that repeats data can fail.
+const COPY_LIMIT_PER_STATE_BYTE: u64 = 4;
 const COPY_LIMIT_BASE_BYTES: u64 = 64 << 20;
 
 /// The approximate size in bytes of each buffer into which a long reply is split.
@@ -51,7 +50,7 @@ pub(crate) struct Reply {
 #[derive(Clone, Copy)]
 pub(crate) struct ReplyLimit {
     bytes: usize,
-    /// The cap on the reply size limit `bytes`, which grows as the call unpacks stream entries. At least `bytes`.
+    /// The most that the reply size limit (`bytes`) may grow to as stream entries are unpacked. At least `bytes`.
     ceiling_bytes: usize,
     /// The call's available memory in bytes, and the out-of-memory error to return if the reply exceeds it.
     memory_cap: Option<(usize, OutOfMemory)>,
@@ -65,7 +64,7 @@ impl ReplyLimit {
     #[inline]
     pub(crate) fn for_state_size(state_bytes: Option<u64>) -> Self {
         let bytes = state_bytes.map_or(MULTI_BULK_BYTES_MAX, |bytes| {
-            usize::try_from(COPY_LIMIT_STATE_FACTOR * bytes + COPY_LIMIT_BASE_BYTES)
+            usize::try_from(COPY_LIMIT_PER_STATE_BYTE * bytes + COPY_LIMIT_BASE_BYTES)
                 .unwrap_or(usize::MAX)
         });
         Self { bytes, ceiling_bytes: bytes, memory_cap: None }
@@ -74,22 +73,22 @@ impl ReplyLimit {
     /// Lowers the limit to `bytes` of available memory. A longer reply fails with the given out-of-memory error.
     #[inline]
     pub(crate) const fn capped_at(self, bytes: usize, oom: OutOfMemory) -> Self {
-        if bytes < self.bytes {
-            Self { bytes, ceiling_bytes: bytes, memory_cap: Some((bytes, oom)) }
-        } else {
-            self
+        if bytes >= self.bytes {
+            return self;
         }
+        Self { bytes, ceiling_bytes: bytes, memory_cap: Some((bytes, oom)) }
     }
 
-    /// Lets the limit grow by the bytes unpacked from streams, up to `ceiling`. A longer reply fails with the given error.
+    /// Lets the reply size limit grow, up to `ceiling`, as compactly stored stream entries expand when read. A longer
+    /// reply fails with `oom`.
     #[inline]
     pub(crate) fn growable_up_to(self, ceiling: usize, oom: OutOfMemory) -> Self {
         let memory_cap = self.memory_cap.or(Some((ceiling, oom)));
         Self { ceiling_bytes: ceiling.max(self.bytes), memory_cap, ..self }
     }
 
-    /// Returns the current reply size limit, which grows by the extra bytes of the stream entries decoded so far.
-    fn current_bytes(self) -> usize {
+    /// Returns the reply size limit. It is raised by the bytes that decoding has added to packed stream entries.
+    fn current_limit_bytes(self) -> usize {
         self.bytes.saturating_add(meter::unpacked_bytes()).min(self.ceiling_bytes)
     }
 }
@@ -110,7 +109,7 @@ impl Reply {
 
     /// An empty reply in the storage of `buffer`, for the call's client.
     #[inline]
-    pub(crate) fn for_client(buffer: Vec<u8>, bound: ReplyLimit) -> Self {
+    pub(crate) fn new_for_client(buffer: Vec<u8>, bound: ReplyLimit) -> Self {
         Self { is_for_client: true, ..Self::new_nested(buffer, bound) }
     }
 
@@ -137,7 +136,7 @@ impl Reply {
 
     /// Returns the bytes that may still be copied into the reply.
     pub(crate) fn remaining_bytes(&self) -> usize {
-        self.limit.current_bytes().saturating_sub(self.copied_bytes())
+        self.limit.current_limit_bytes().saturating_sub(self.copied_bytes())
     }
 
     pub(crate) fn truncate(&mut self, length: usize) {
@@ -182,7 +181,7 @@ impl Reply {
         self.append_in_chunks(value);
     }
 
-    /// Appends another client-facing reply, moving its completed parts.
+    /// Appends `other`, a reply for the client. Its filled buffers are moved over instead of copied.
     pub(crate) fn append(&mut self, other: Self) {
         if other.filled_buffers.len() > 0 {
             self.finish_part();
@@ -331,7 +330,7 @@ impl Reply {
 
     /// Appends a bulk string to a reply with an unbounded element count. Fails if the reply exceeds its size limit.
     #[inline]
-    pub(crate) fn checked_bulk(&mut self, bytes: &[u8]) -> Outcome {
+    pub(crate) fn bulk_within_size_limit(&mut self, bytes: &[u8]) -> Outcome {
         self.bulk(bytes);
         self.check_size()
     }
@@ -339,7 +338,7 @@ impl Reply {
     #[inline]
     pub(crate) fn check_size(&self) -> Outcome {
         let copied = self.copied_bytes();
-        if copied > self.limit.bytes && copied > self.limit.current_bytes() {
+        if copied > self.limit.bytes && copied > self.limit.current_limit_bytes() {
             return Err(self.too_long_error());
         }
         Ok(())
@@ -347,7 +346,7 @@ impl Reply {
 
     #[cold]
     pub(crate) fn too_long_error(&self) -> Failure {
-        match self.limit.current_bytes() {
+        match self.limit.current_limit_bytes() {
             bytes if let Some((_, oom)) = self.limit.memory_cap.filter(|it| it.0 <= bytes) => {
                 oom.into()
             }

@@ -20,14 +20,14 @@ pub(crate) enum WaitAttempt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct WaitCondition {
     pub(crate) queue_ids: Vec<u64>,
-    pub(crate) stream_positions: Vec<StreamId>,
+    pub(crate) xread_after_ids: Vec<StreamId>,
     pub(crate) deadline: u64,
 }
 
 impl WaitCondition {
     pub(crate) fn new(database: u8, kind: Kind, keys: &[&[u8]], deadline: u64) -> Self {
         let queue_ids = keys.iter().map(|key| queue_id_of(kind, database, key)).collect();
-        Self { queue_ids, stream_positions: Vec::new(), deadline }
+        Self { queue_ids, xread_after_ids: Vec::new(), deadline }
     }
 }
 

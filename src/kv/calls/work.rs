@@ -1,23 +1,23 @@
 //! The work costs of commands, and limits on what one command may do to large collections.
 //!
-//! Metering is cooperative: a command calls [`check_limits`] in each loop whose length is bounded by neither its arguments nor
+//! Metering is cooperative: a command calls [`check_work_limits`] in each loop whose length is bounded by neither its arguments nor
 //! its reply. The limits on elements and bytes bound the memory of intermediate results.
 
 use sunstar_base::{Rules, glob};
 use sunstar_meter as meter;
-use sunstar_meter::MeterPolicy;
+use sunstar_meter::CommandWorkLimits;
 use sunstar_store::collection::Collection;
 
 use super::failure::{Failure, Outcome, limit_error};
 
 /// The limits on the elements, and their total bytes, that one command may copy, sort, combine or remove singly.
-const ELEMENTS_MAX: usize = 4_000_000;
-const PROCESSED_BYTES_MAX: usize = 1 << 30;
+const ELEMENTS_PER_COMMAND_MAX: usize = 4_000_000;
+const BYTES_PER_COMMAND_MAX: usize = 1 << 30;
 
 /// The most elements and bytes that one command may process before cluster version 4. Those versions have no
 /// instruction limit, so these also bound a command's running time.
-const LEGACY_ELEMENTS_MAX: usize = 500_000;
-const LEGACY_PROCESSED_BYTES_MAX: usize = 128 << 20;
+const LEGACY_ELEMENTS_PER_COMMAND_MAX: usize = 500_000;
+const LEGACY_BYTES_PER_COMMAND_MAX: usize = 128 << 20;
 
 /// The base cost of a command and of each argument, in metered instructions.
 const COMMAND_BASE_COST: u64 = 30;
@@ -29,48 +29,49 @@ const UNMETERED_PARSE_BYTES: usize = 64;
 /// The factor by which comparing a list element is cheaper than other per-element work.
 pub(crate) const LIST_SEARCH_COST_DIVISOR: usize = 32;
 
-pub(crate) const LEGACY_METER_POLICY: MeterPolicy = MeterPolicy {
-    elements_max: LEGACY_ELEMENTS_MAX,
-    bytes_max: LEGACY_PROCESSED_BYTES_MAX,
-    counts_newer_costs: false,
+pub(crate) const LEGACY_COMMAND_WORK_LIMITS: CommandWorkLimits = CommandWorkLimits {
+    elements_max: LEGACY_ELEMENTS_PER_COMMAND_MAX,
+    bytes_max: LEGACY_BYTES_PER_COMMAND_MAX,
+    counts_version_gated_work: false,
 };
-const CURRENT_METER_POLICY: MeterPolicy = MeterPolicy {
-    elements_max: ELEMENTS_MAX,
-    bytes_max: PROCESSED_BYTES_MAX,
-    counts_newer_costs: true,
+const COMMAND_WORK_LIMITS: CommandWorkLimits = CommandWorkLimits {
+    elements_max: ELEMENTS_PER_COMMAND_MAX,
+    bytes_max: BYTES_PER_COMMAND_MAX,
+    counts_version_gated_work: true,
 };
 
 #[inline]
-pub(crate) const fn meter_policy(rules: Rules) -> &'static MeterPolicy {
+pub(crate) const fn command_work_limits(rules: Rules) -> &'static CommandWorkLimits {
     if rules.meters_all_bytes() {
-        &CURRENT_METER_POLICY
+        &COMMAND_WORK_LIMITS
     } else if rules.meters_calls() {
-        &MeterPolicy { counts_newer_costs: false, ..CURRENT_METER_POLICY }
+        &CommandWorkLimits { counts_version_gated_work: false, ..COMMAND_WORK_LIMITS }
     } else {
-        &LEGACY_METER_POLICY
+        &LEGACY_COMMAND_WORK_LIMITS
     }
 }
 
 #[inline]
-pub(crate) fn start_meter(work_max: u64, policy: &'static MeterPolicy) {
+pub(crate) fn start_meter(work_max: u64, policy: &'static CommandWorkLimits) {
     meter::begin_call(work_max);
-    meter::set_policy(policy);
+    meter::set_work_limits(policy);
 }
 
-pub(crate) fn check_limits(elements: usize) -> Outcome {
-    if elements > meter::policy().elements_max {
+pub(crate) fn check_work_limits(elements: usize) -> Outcome {
+    if elements > meter::work_limits().elements_max {
         return Err(size_limit_error());
     }
     if meter::is_over_limit() { Err(work_limit_error()) } else { Ok(()) }
 }
 
 pub(crate) fn check_byte_limit(bytes: usize) -> Outcome {
-    if bytes <= meter::policy().bytes_max { check_limits(0) } else { Err(size_limit_error()) }
+    let bytes_max = meter::work_limits().bytes_max;
+    if bytes <= bytes_max { check_work_limits(0) } else { Err(size_limit_error()) }
 }
 
 /// Checks the work limits for processing `count` elements of the collection's average size.
 pub(crate) fn check_element_limits(collection: &Collection<'_>, count: usize) -> Outcome {
-    check_limits(count)?;
+    check_work_limits(count)?;
     check_byte_limit(collection.size() / collection.len().max(1) * count)
 }
 
@@ -79,7 +80,7 @@ pub(crate) fn check_trim_work_limits(collection: &Collection<'_>, count: usize) 
     check_element_limits(collection, count.min(collection.len() - count))
 }
 
-/// Charges the work meter a command's base cost, by the number and size of its arguments.
+/// Counts a command's base CPU cost, which grows with the number and size of its arguments, against the work limit.
 #[inline]
 pub(crate) fn charge_command(args: &[&[u8]]) {
     let bytes: usize = args.iter().map(|argument| argument.len()).sum();
@@ -89,11 +90,11 @@ pub(crate) fn charge_command(args: &[&[u8]]) {
 #[inline]
 pub(crate) fn charge_parsing(text: &[u8]) {
     if text.len() > UNMETERED_PARSE_BYTES {
-        meter::charge_if_version_counts(text.len() as u64 / 2);
+        meter::charge_version_gated(text.len() as u64 / 2);
     }
 }
 
-/// Matches `text` against a glob. Returns false once the work budget is spent, so call [`check_limits`] before replying.
+/// Matches `text` against a glob. Returns false once the work budget is spent, so call [`check_work_limits`] before replying.
 pub(crate) fn matches_glob(pattern: &[u8], text: &[u8]) -> bool {
     let mut charge = |steps: u64| {
         meter::charge(8 + steps / 2);
@@ -120,7 +121,7 @@ pub(crate) fn work_limit_error() -> Failure {
 
 #[cold]
 fn size_limit_error() -> Failure {
-    let MeterPolicy { elements_max: elements, bytes_max: bytes, .. } = meter::policy();
+    let CommandWorkLimits { elements_max: elements, bytes_max: bytes, .. } = meter::work_limits();
     limit_error(format!(
         "ERR too much work for one command (the limit is {elements} elements or {} MiB): \
          work on smaller ranges or keys",

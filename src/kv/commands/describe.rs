@@ -6,8 +6,9 @@ use sunstar_base::stage::STAGE;
 use sunstar_commands::{Command, Id};
 use sunstar_txn::GROUPED;
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::envelope::{Envelope, StepCall};
-use sunstar_txn::guests::JOIN_SUBCOMMAND;
+use sunstar_txn::envelope::Envelope::{self, BlockingWait};
+use sunstar_txn::envelope::StepCall::{Commit, Prepare, PrepareCommands, TryExecute};
+use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
 
 use crate::api::command::Operation;
 use crate::calls::Args;
@@ -18,7 +19,7 @@ const LISTED_ITEMS_MAX: usize = 8;
 const KEY_BYTES_MAX: usize = 100;
 
 /// The nesting depth up to which calls are described.
-const DEPTH_MAX: u32 = 8;
+const CALL_NESTING_MAX: u32 = 8;
 
 impl Operation<'_> {
     /// Returns a one-line description for logging, with command names and keys but no values.
@@ -45,7 +46,7 @@ fn describe_nested_calls<'a>(calls: impl Iterator<Item = &'a [u8]>, depth: u32) 
 fn describe_call(args: &[&[u8]], depth: u32) -> String {
     let (scope, all) = Scope::default().enter(args);
     let description = match all {
-        _ if depth > DEPTH_MAX => "...".to_owned(),
+        _ if depth > CALL_NESTING_MAX => "...".to_owned(),
         [] => "a malformed call".to_owned(),
         _ if let Some(envelope) = Envelope::read(all) => describe_envelope(&envelope, all, depth),
         [name @ (STAGE | b"BLOCK"), step, ..] => {
@@ -68,27 +69,23 @@ fn describe_envelope(envelope: &Envelope<'_>, all: &[&[u8]], depth: u32) -> Stri
         _ if let Some(call) = envelope.wrapped_call() => return inner(call),
         Envelope::ScriptSources(_, call)
         | Envelope::ServeWaiters(_, call)
-        | Envelope::BlockingWait { subcommand: b"START", call, .. }
-        | Envelope::BlockingWait { subcommand: JOIN_SUBCOMMAND, call: [_, call @ ..], .. } => {
+        | BlockingWait { subcommand: b"START", call, .. }
+        | BlockingWait { subcommand: JOIN_TXN_SUBCOMMAND, call: [_, call @ ..], .. } => {
             return inner(call);
         }
-        Envelope::BlockingWait { subcommand: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
-        Envelope::BlockingWait { subcommand, call, .. } => {
+        BlockingWait { subcommand: b"PUSH", .. } => return "BLOCK PUSH".to_owned(),
+        BlockingWait { subcommand, call, .. } => {
             return format!("BLOCK {}: {}", escape_truncated(subcommand), inner(call));
         }
         Envelope::MultiClientCalls(calls) => {
             return describe_nested_calls(calls.iter().copied(), depth);
         }
-        Envelope::TxnStep(StepCall::Try { call, .. }) => inner(call),
-        Envelope::TxnStep(StepCall::PrepareCommands(_, requests, _)) => describe_all(requests),
-        Envelope::TxnStep(
-            StepCall::Prepare(header, body, _) | StepCall::Commit { header, body, .. },
-        ) => {
-            let plans = if header.covers_group {
-                arguments_of(body).unwrap_or_default()
-            } else {
-                vec![body]
-            };
+        Envelope::TxnStep(TryExecute { call, .. }) => inner(call),
+        Envelope::TxnStep(PrepareCommands(_, requests, _)) => describe_all(requests),
+        Envelope::TxnStep(Prepare(header, body, _) | Commit { header, body, .. }) => {
+            let is_grouped = header.covers_all_slots_in_group;
+            let plans =
+                if is_grouped { arguments_of(body).unwrap_or_default() } else { vec![body] };
             let writes = plans.into_iter().filter_map(|plan| arguments_of(plan)?.get(3).copied());
             describe_all(&writes.collect::<Vec<_>>().concat())
         }
@@ -133,9 +130,8 @@ fn append_database(what: String, scope: Scope) -> String {
 
 fn join_truncated(mut items: impl Iterator<Item = String>, separator: &str) -> String {
     let mut named: Vec<_> = items.by_ref().take(LISTED_ITEMS_MAX).collect();
-    named.extend(
-        Some(items.count()).filter(|&more| more > 0).map(|more| format!("and {more} more")),
-    );
+    let more = items.count();
+    named.extend((more > 0).then(|| format!("and {more} more")));
     named.join(separator)
 }
 

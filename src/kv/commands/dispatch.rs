@@ -18,16 +18,13 @@ pub(crate) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     let (command, handler) = (args.command, handler(args.id()));
     work::charge_command(&args);
     if !command.arity_ok(args.len()) {
-        return Err(wrong_arity(if command.is_subcommand() {
-            command.name.as_bytes()
-        } else {
-            args[0]
-        }));
+        let name = if command.is_subcommand() { command.name.as_bytes() } else { args[0] };
+        return Err(wrong_arity(name));
     }
     space.adds_data |= adds_data(space, command);
     if let Err(failure) = args.keys().try_for_each(|key| space.check_key(key)) {
         return match args.id() {
-            _ if space.remote_calls.is_none() => Err(failure),
+            _ if space.cross_slot_requests.is_none() => Err(failure),
             Id::CALL_RUN | Id::CALL_RUN_RO => handler(space, args, reply),
             id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
                 split::run_cross_slot(space, args, reply)
@@ -115,9 +112,9 @@ const fn call_handler(id: CallCommand) -> Handler {
         CallCommand::CALL_RUN | CallCommand::CALL_RUN_RO => scripts::run_script,
         CallCommand::CALL_SCANSLOT => slots::scan,
         CallCommand::CALL_SCANSLOTS => slots::scan_slots,
-        CallCommand::CALL_SESSION => once::handle_session,
+        CallCommand::CALL_SESSION => once::handle_session_command,
         CallCommand::CALL_SLOTHASH => load_backup::slot_hash,
-        CallCommand::CALL_STOPPED => scripts::ms_since_stop,
+        CallCommand::CALL_STOPPED => scripts::ms_since_script_abort,
         CallCommand::CALL_SWAPSLOTS => slots::swap_slots,
         CallCommand::CALL_UNWATCH => watch::unwatch,
         CallCommand::CALL_VERSION => watch::reply_key_versions,

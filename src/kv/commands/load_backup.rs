@@ -3,8 +3,8 @@
 //! Both check their own arity, because before cluster version 3 they must fail exactly as unknown commands do.
 
 use sunstar_store::collection::ValueFormat;
-use sunstar_store::indexes::{DB_MAP, DatabaseMap};
-use sunstar_store::transfer::{EntryChange, Piece, format_version};
+use sunstar_store::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
+use sunstar_store::transfer::{EntryChange, SlotChunk, format_version};
 
 use super::scripts::registry;
 use super::transactions::once;
@@ -13,13 +13,15 @@ use crate::calls::failure::{
 };
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
-/// The largest offset between slot time and wall-clock time, in milliseconds: over 500 years, yet safe from overflow.
-const WALL_OFFSET_MS_MAX: u64 = 1 << 44;
+/// The most milliseconds by which the clock that expires a slot's keys may differ from wall-clock time. It is over 500
+/// years, yet safe from overflow.
+const WALL_CLOCK_OFFSET_MS_MAX: u64 = 1 << 44;
 
 /// Handles `LOADSLOT clock-offset chunk`, which loads one chunk of a backup. Chunk 0 clears the slot first.
 pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_version_and_arity(space, &args, 3)?;
-    let date_ahead = number::to_i64(args[1]).filter(|ms| ms.unsigned_abs() <= WALL_OFFSET_MS_MAX);
+    let date_ahead =
+        number::to_i64(args[1]).filter(|ms| ms.unsigned_abs() <= WALL_CLOCK_OFFSET_MS_MAX);
     let date_ahead = date_ahead.ok_or(NOT_AN_INTEGER)?;
     // The error text must match that of older releases exactly, because replies are part of the replicated state.
     let formats = match space.rules() {
@@ -34,10 +36,10 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
         let text = format!("it has format {format}; this version reads formats {formats}");
         return Err(owned_error(format!("ERR bad piece: {text}")));
     }
-    let chunk =
-        Piece::parse(args[2]).map_err(|error| owned_error(format!("ERR bad piece: {error}")))?;
+    let chunk = SlotChunk::parse(args[2])
+        .map_err(|error| owned_error(format!("ERR bad piece: {error}")))?;
     let slot = space.slot;
-    if chunk.header.slot != slot || !chunk.changes().all(is_valid_entry) {
+    if chunk.header.slot != slot || !chunk.entry_changes().all(is_valid_entry) {
         return Err(static_error(
             "ERR bad piece: it must hold only keys and ONCE records of this slot",
         ));
@@ -45,9 +47,9 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let tables = space.tables_mut();
     if chunk.header.sequence == 0 {
         tables.clear(slot);
-        tables.set_clock_offset(slot, tables.context().wall_offset_ms - date_ahead);
+        tables.set_clock_offset(slot, tables.log_context().log_to_wall_ms - date_ahead);
     }
-    for change in chunk.changes() {
+    for change in chunk.entry_changes() {
         if let EntryChange::Put { name, meta, format: form, value } = change {
             tables.raw_cursor(slot, name).load_encoded(form, value, meta);
         }
@@ -56,7 +58,7 @@ pub(super) fn load_slot(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     Ok(())
 }
 
-/// Handles `SLOTHASH`: replies with the slot's content hash, key count and time.
+/// Handles `SLOTHASH`: replies with the slot's content hash, its key count, and the time by which its keys expire.
 pub(super) fn slot_hash(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     check_version_and_arity(space, &args, 1)?;
     reply_slot_summary(space, reply);
@@ -73,10 +75,11 @@ fn check_version_and_arity(space: &Keyspace<'_>, args: &[&[u8]], arity: usize) -
 /// Validates a key or internal record from a backup. Commands assume that internal records are well-formed.
 fn is_valid_entry(change: EntryChange<'_>) -> bool {
     let EntryChange::Put { name, format, value, .. } = change else { return false };
-    if name == DB_MAP {
-        format == ValueFormat::String && DatabaseMap::decode(value).is_some()
+    let is_string = format == ValueFormat::String;
+    if name == DATABASE_MAP_RECORD {
+        is_string && DatabaseMap::decode(value).is_some()
     } else if name.is_internal && !registry::is_registry_record(name.key, format) {
-        format == ValueFormat::String && !name.is_transient() && once::is_valid_record(value)
+        is_string && !name.is_transient_record() && once::is_valid_reply_cache(value)
     } else {
         format.only_adds_elements(value)
     }
@@ -86,6 +89,6 @@ fn reply_slot_summary(space: &Keyspace<'_>, reply: &mut Reply) {
     let (sums, entries) = space.tables().slot_totals(space.slot);
     reply.array(3);
     reply.integer(sums.content_hash.cast_signed());
-    reply.integer((entries as u64 - u64::from(sums.record_count)).cast_signed());
+    reply.integer((entries as u64 - u64::from(sums.internal_count)).cast_signed());
     reply.integer(space.now());
 }

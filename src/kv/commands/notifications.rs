@@ -1,23 +1,24 @@
 //! Derives keyspace events from the command table and the keys that a command changed. Also `PUBLISH`, for scripts.
 
 use sunstar_base::limits::VALUE_MAX;
-use sunstar_commands::EventRule::{
-    self, ByHandler, ByOptions, Edit, EditOrNoop, Rename, Replace, Silent, StoreEach,
-    StoreOrDelete, StoreWithTtl, StreamAppend, Transfer, TwoEvents,
-};
 use sunstar_commands::Id;
+use sunstar_commands::KeyspaceEventRule::{
+    self, ChosenByArguments, ChosenByHandler, EditEachKey, EditEvenIfUnchanged, EditTwoKeys,
+    EmitAsNewKey, NoEvent, Rename, StoreEach, StoreOrDelete, StoreWithTtl, StreamAppend, TwoEvents,
+};
 use sunstar_store::effects::{DEL_EVENT, EventRecorder, EventType, KeyChange, NEW_KEY_EVENT};
 
-use crate::calls::failure::static_limit;
+use crate::calls::failure::static_limit_error;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// Handles `PUBLISH` and `SPUBLISH`. Always replies 0: the reply is replicated, so it cannot count subscribers.
 pub(crate) fn publish(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     // Only the message can be sent in chunks, so the channel name must fit one frame.
     if args[1].len() > VALUE_MAX {
-        return Err(static_limit("ERR the name of the channel exceeds 1 MiB"));
+        return Err(static_limit_error("ERR the name of the channel exceeds 1 MiB"));
     }
-    // Every replica counts a large message's memory, though only one records it. The event recorder limits small ones.
+    // Charge a large message's memory on every replica, so that all agree, although only one keeps the message. Small
+    // messages are bounded by the event buffer's own limit.
     if args[2].len() > VALUE_MAX {
         space.working_memory_bytes += args[2].len();
         space.check_working_memory(0)?;
@@ -34,16 +35,16 @@ pub(super) fn run_recording_events(
     run: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
 ) -> Outcome {
     let mut event = args.command.event.resolve(&args);
-    if matches!(event, Silent) {
+    if matches!(event, NoEvent) {
         return run(space);
     }
-    // Only one replica records keyspace events, so this lookup must not add to the instruction count. Streams always
-    // use the large encoding.
+    // Read a stream's length without charging instructions: only one replica records keyspace events, and all must
+    // count the same. Small collections can be skipped, because a stream is never stored as one.
     let length = |space: &Keyspace<'_>| {
         let large = space.entry(args[1]).filter(|it| it.large_collection_len().is_some())?;
         Some(large.collection()?.end_of_entries())
     };
-    // A missing stream counts as length 1, because the new stream's header will take one element.
+    // Note the length, to detect trimming later. It includes the stream's header, so a new stream starts at 1.
     let before = matches!(event, StreamAppend(..)).then(|| length(space).unwrap_or(1));
     let expiry = matches!(event, StoreWithTtl(_)).then(|| space.expiry(args[1]));
     space.tables_mut().events_mut().replace_key_changes(Some(Vec::new()));
@@ -52,7 +53,8 @@ pub(super) fn run_recording_events(
     let mut touches = events.replace_key_changes(None).expect("such commands do not nest");
     outcome?;
     if let StreamAppend(added, trimmed) = event {
-        event = if length(space) <= before { TwoEvents(added, trimmed) } else { Edit(added) };
+        event =
+            if length(space) <= before { TwoEvents(added, trimmed) } else { EditEachKey(added) };
     }
     if let StoreWithTtl(stored) = event {
         event = match space.expiry(args[1]) {
@@ -61,24 +63,24 @@ pub(super) fn run_recording_events(
             _ => TwoEvents(stored, (b'g', "expire")),
         };
     }
-    if matches!(event, EditOrNoop(_)) && touches.is_empty() && space.contains(args[1]) {
+    if matches!(event, EditEvenIfUnchanged(_)) && touches.is_empty() && space.contains(args[1]) {
         let (database, key) = (space.scope.database, args[1].into());
         touches.push(KeyChange { database, key, is_new: false, is_removed: false });
     }
     // Merge consecutive writes to a key into one change, except for commands that emit an event for each write.
-    if !(matches!(event, StoreEach(_)) || matches!(event, Transfer(..)) && args[1] == args[2]) {
+    if !(matches!(event, StoreEach(_)) || matches!(event, EditTwoKeys(..)) && args[1] == args[2]) {
         touches.dedup_by(|next, first| {
             let is_same = (next.database, &next.key) == (first.database, &first.key);
             first.is_removed = if is_same { next.is_removed } else { first.is_removed };
             is_same
         });
     }
-    record_events(event, space.handler_events, &touches, space.tables_mut().events_mut());
+    record_events(event, space.handler_keyspace_events, &touches, space.tables_mut().events_mut());
     Ok(())
 }
 
 fn record_events(
-    event: EventRule,
+    event: KeyspaceEventRule,
     named: &[EventType],
     touches: &[KeyChange],
     recorder: &mut EventRecorder,
@@ -86,8 +88,8 @@ fn record_events(
     let mut add =
         |label, touch: &KeyChange| recorder.add_key_event(label, touch.database, &touch.key);
     for (position, touch) in touches.iter().enumerate() {
-        let has_existed = !touch.is_removed || matches!(event, ByHandler);
-        if has_existed && (touch.is_new || matches!(event, Replace(_) | Rename(..))) {
+        let has_existed = !touch.is_removed || matches!(event, ChosenByHandler);
+        if has_existed && (touch.is_new || matches!(event, EmitAsNewKey(_) | Rename(..))) {
             add(NEW_KEY_EVENT, touch);
         }
         match event {
@@ -97,18 +99,20 @@ fn record_events(
                 }
                 return add(to, touch);
             }
-            StoreOrDelete(_) | StoreEach(_) | Replace(_) | TwoEvents(..) if touch.is_removed => {}
-            Edit(label) | EditOrNoop(label) | StoreOrDelete(label) | StoreEach(label)
-            | Replace(label) => {
-                add(label, touch);
-            }
+            StoreOrDelete(_) | StoreEach(_) | EmitAsNewKey(_) | TwoEvents(..)
+                if touch.is_removed => {}
+            EditEachKey(label)
+            | EditEvenIfUnchanged(label)
+            | StoreOrDelete(label)
+            | StoreEach(label)
+            | EmitAsNewKey(label) => add(label, touch),
             TwoEvents(first, second) => {
                 add(first, touch);
                 add(second, touch);
             }
-            ByHandler => named.iter().for_each(|&label| add(label, touch)),
-            Transfer(first, second) => add(if position == 0 { first } else { second }, touch),
-            Silent | StreamAppend(..) | StoreWithTtl(_) | ByOptions(_) => {
+            ChosenByHandler => named.iter().for_each(|&label| add(label, touch)),
+            EditTwoKeys(first, second) => add(if position == 0 { first } else { second }, touch),
+            NoEvent | StreamAppend(..) | StoreWithTtl(_) | ChosenByArguments(_) => {
                 unreachable!("`run_recording_events` has resolved {event:?}")
             }
         }

@@ -43,7 +43,7 @@ struct TestHost {
     machine: Machine,
     now_ms: u64,
     session: SessionId,
-    sequence: u64,
+    last_command_sequence: u64,
 }
 
 impl TestHost {
@@ -54,7 +54,7 @@ impl TestHost {
     fn at_version(version: ClusterVersion) -> Self {
         let (machine, session) = Machine::with_version(version, GroupId(7), &SlotSet::full())
             .with_session(WallTime(1_000_000));
-        Self { machine, now_ms: 1_000, session, sequence: 0 }
+        Self { machine, now_ms: 1_000, session, last_command_sequence: 0 }
     }
 
     /// Applies an entry of one command.
@@ -66,16 +66,16 @@ impl TestHost {
     /// Begins a log entry with a hard memory limit, which `limit` computes from the bytes in use.
     fn begin_entry_with_limit(&mut self, limit: impl FnOnce(u64) -> u64) {
         let machine = self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
-        machine.set_limit(SizeLimit { bytes_max: limit(machine.bytes()), is_hard: true });
+        machine.set_size_limit(SizeLimit::hard(limit(machine.bytes())));
     }
 
     /// Applies a command in the current log entry, with chunked replies enabled if `owner` is given.
     fn apply_in_entry(&mut self, owner: Option<Owner>, operation: Operation<'_>) -> Answer {
-        self.sequence += 1;
-        let mut batch =
-            self.machine.begin_batch(self.session, Sequence(self.sequence)).expect("open");
+        self.last_command_sequence += 1;
+        let sequence = Sequence(self.last_command_sequence);
+        let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
         batch.set_chunk_owner(owner);
-        batch.apply_op(0, self.sequence, operation)
+        batch.apply_op(0, self.last_command_sequence, operation)
     }
 
     /// Applies a call in the slot of `{t}`, and returns its reply.
@@ -101,7 +101,7 @@ impl TestHost {
 
     /// Runs a command as a read outside the log, and returns its status and reply.
     fn read(&self, words: &str) -> (Status, String) {
-        let (status, reply) = self.machine.call(slot(), &encode(words)).expect("served");
+        let (status, reply) = self.machine.run_read(slot(), &encode(words)).expect("served");
         (status, reply_text(&reply))
     }
 
@@ -111,13 +111,13 @@ impl TestHost {
 
     /// Returns the payload of `DUMP key`.
     fn dump(&self, key: &str) -> Vec<u8> {
-        let (_, reply) = self.machine.call(slot(), &call_of(["DUMP", key])).unwrap();
+        let (_, reply) = self.machine.run_read(slot(), &call_of(["DUMP", key])).unwrap();
         reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap().to_vec()
     }
 
     /// Returns the first chunk of a backup of the slot of `{t}`.
     fn backup_chunk(&self) -> Vec<u8> {
-        self.machine.backup_view().slot_chunks(slot(), None).next_piece(1 << 20).unwrap()
+        self.machine.backup_view().slot_chunks(slot(), None).next_chunk(1 << 20).unwrap()
     }
 
     fn load_chunk(&mut self, chunk: &[u8]) -> String {
@@ -155,8 +155,8 @@ fn call_op(call: &[u8]) -> Operation<'_> {
     Operation::Call { slot: slot(), call }
 }
 
-/// Returns a cross-group transaction whose primary slot is that of `{t}`.
-fn transaction(since: u64) -> Transaction {
+/// Returns a cross-group transaction whose commit is decided in the slot of the hash tag `{t}`.
+fn new_cross_group_txn(since: u64) -> Transaction {
     Transaction { since, nonce: since, home: slot(), fence: 0, lease_ms: 100, joins: 0 }
 }
 
@@ -427,7 +427,7 @@ fn read_path_changes_nothing_and_rejects_writes() {
     for write in ["SET {t}a 2", "SESSION OPEN", "NOSUCH", "EXEC 0", "FLUSHSLOT", "get {t}a"] {
         assert_eq!(host.read(write), (Status::UnknownCommand, String::new()), "{write}");
     }
-    let (status, reply) = host.machine.call(slot(), b"\x01\0").expect("served");
+    let (status, reply) = host.machine.run_read(slot(), b"\x01\0").expect("served");
     assert_eq!((status, &reply[..]), (Status::Ok, &b"-ERR Protocol error: malformed call\r\n"[..]));
 }
 
@@ -449,7 +449,7 @@ fn values_too_large_are_refused_and_change_nothing() {
 
 #[test]
 fn a_transaction_is_carried_out_if_nothing_watched_has_changed() {
-    // This tests cluster version 1; later versions follow the rules in the `watch` module.
+    // Use cluster version 1. Later versions detect changes to watched keys differently (see the `watch` module).
     let mut host = TestHost::at_version(ClusterVersion::FIRST);
     host.assert_replies("SET {t}a 1 => +OK\n SET {t}b x => +OK");
     let [incr, bad, get] = ["INCR {t}a", "INCR {t}b", "GET {t}a"].map(encode);
@@ -499,9 +499,9 @@ fn once_deduplicates_after_a_slot_migration() {
     let import_id = target.begin_next_entry(now).begin_import(slot()).expect("absent");
     host.machine.freeze_slot(slot()).expect("served");
     let mut chunks = host.machine.export_slot(slot()).expect("frozen").all_chunks(import_id);
-    target.import_chunk_per_entry(&mut chunks, 50);
-    target.begin_next_entry(now).serve_slot(slot(), import_id).expect("it has arrived");
-    let mut moved = TestHost { machine: target, now_ms: 1_000, session, sequence: 0 };
+    target.import_slot_chunks(&mut chunks, 50);
+    target.begin_next_entry(now).serve_imported_slot(slot(), import_id).expect("it has arrived");
+    let mut moved = TestHost { machine: target, now_ms: 1_000, session, last_command_sequence: 0 };
     assert_eq!(moved.send(&once(2)), ":2");
     assert_eq!(moved.send(&once(1)), ":1");
     assert_eq!(moved.send(&once(3)), ":3");
@@ -544,7 +544,7 @@ fn once_executes_each_sequence_number_once() {
     assert_eq!(host.send(&once(199)), ":198");
     host.now_ms += 1;
     assert!(host.send(&once(199)).starts_with("-SESSION_EXPIRED"));
-    assert_eq!(host.machine.once_record_count(), 0);
+    assert_eq!(host.machine.exactly_once_record_count(), 0);
     host.check_invariants();
 }
 
@@ -609,7 +609,7 @@ fn scan_across_slots_returns_each_key_once() {
     }
     let read = |slot: u16, words: &str| {
         let slot = Slot::new(slot).expect("not the end");
-        let (_, reply) = host.machine.call(slot, &encode(words)).expect("served");
+        let (_, reply) = host.machine.run_read(slot, &encode(words)).expect("served");
         reply_text(&reply)
     };
     let (mut slot, mut cursor, mut seen) = (0, 0, Vec::new());

@@ -13,8 +13,8 @@ use crate::planted::{PlantedBug, is_planted};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LockRequester {
     /// The locker's owner ID. Locks with this owner do not block it.
-    pub(crate) owner: Option<u64>,
-    /// The requester's priority; lower values win. Keys reserved for waiters with an equal or higher value do not block it.
+    pub(crate) owner_id: Option<u64>,
+    /// The requester's priority; lower wins. A key reserved for a waiter blocks it only if that waiter's value is lower.
     pub(crate) priority: Option<u64>,
 }
 
@@ -30,10 +30,10 @@ pub(crate) struct Conflict {
 impl LockRequester {
     /// Returns the lock, if any, that prevents this command or transaction from using `key`.
     #[inline]
-    pub(crate) fn blocking_lock(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
+    pub(crate) fn conflicting_lock(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
         let found = find_conflicting_lock(tables, key, |lock| match lock.kind {
             LockKind::Reserved => self.priority.is_none_or(|priority| lock.age_order < priority),
-            kind => kind.is_granted() && Some(lock.owner) != self.owner,
+            kind => kind.is_granted() && Some(lock.owner) != self.owner_id,
         });
         found.map(|(lock, key)| Conflict::from_lock(lock, key))
     }
@@ -80,7 +80,7 @@ pub(crate) fn find_conflicting_lock<'a>(
     }
 }
 
-/// Returns the conflict with the first lock that passes the filter `counts` and covers a key in `slots`.
+/// Finds the first lock on a key in `slots` for which `counts` returns true, and returns it as a conflict.
 pub(crate) fn conflict_in_slots(
     tables: &SlotTables,
     slots: &RangeInclusive<Slot>,
@@ -93,8 +93,8 @@ pub(crate) fn conflict_in_slots(
     })
 }
 
-/// Returns the lock required to access a key. If the key or a field has expired, even a read needs an exclusive lock,
-/// because current lock holders still see the old value.
+/// Returns the lock required to access a key. Reading an expired key or field counts as a write and needs an exclusive
+/// lock, because the current lock holders still see the value from before the expiry.
 #[inline]
 pub(crate) fn required_lock(
     tables: &SlotTables,
@@ -116,14 +116,15 @@ pub(crate) fn is_unlocked(tables: &SlotTables, at: Location, key: &[u8], mode: L
 
 #[inline(never)]
 fn is_locked(tables: &SlotTables, at: Location, key: &[u8], mode: LockMode) -> bool {
-    let name = Name::of_key(key);
-    LockRequester::default().blocking_lock(tables, required_lock(tables, at, name, mode)).is_some()
+    let name = Name::of_user_key(key);
+    let required = required_lock(tables, at, name, mode);
+    LockRequester::default().conflicting_lock(tables, required).is_some()
         && !(is_planted(PlantedBug::AbsentKeyUnlocked) && tables.live_entry_at(at, name).is_none())
 }
 
 /// Returns whether a transaction may be about to create or remove a key of the slot.
 pub(crate) fn has_prepared_writes(tables: &SlotTables, slot: Slot) -> bool {
-    let all = KeyLock::of_slot(slot, LockMode::Shared);
+    let all = KeyLock::of_whole_slot(slot, LockMode::Shared);
     tables.has_locks()
         && find_conflicting_lock(tables, all, |lock| lock.kind == LockKind::Prepared).is_some()
 }

@@ -19,8 +19,8 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
         let matches_record = holder == Some((lock.owner, lock.age_order));
         assert!(!is_prepared || matches_record, "{lock:?} is {holder:?}'s");
         if is_prepared || !lock.kind.is_granted() {
-            let all = tables.locks_of(lock.record_slot, lock.kind, lock.owner);
-            let count = all.filter(|it| it.record_slot == lock.record_slot).count();
+            let all = tables.locks_of(lock.stored_in_slot, lock.kind, lock.owner);
+            let count = all.filter(|it| it.stored_in_slot == lock.stored_in_slot).count();
             assert!(count == 1, "twice: {lock:?}");
         }
         if matches!(lock.kind, LockKind::Prepared | LockKind::Pipeline) {
@@ -29,14 +29,15 @@ pub(crate) fn check_invariants(tables: &SlotTables) {
     }
 }
 
-/// Asserts that no other lock of the same kind conflicts with `lock`. Different kinds may overlap: a locked key can be
-/// reserved, and a transaction whose timestamp is ahead of the log sees a pipeline's lease expire early.
+/// Asserts that no other lock of the same kind conflicts with `lock`. Locks of different kinds may share a key: a
+/// locked key can also be reserved for a blocked client, and a transaction whose timestamp is ahead of the log may lock
+/// a key because a pipeline's lock on it already looks expired.
 fn assert_no_conflicts(tables: &SlotTables, lock: &Lock) {
-    let placeholder = dummy_key_lock(lock.record_slot);
+    let placeholder = dummy_key_lock(lock.stored_in_slot);
     for &key in lock.keys.iter().filter(|&&key| key != placeholder) {
         let conflict =
             find_conflicting_lock(tables, key, |it| it.kind == lock.kind && it.owner != lock.owner);
-        // Ignore the dummy key that keyless transactions lock: a whole-slot lock may overlap it without a real conflict.
+        // A transaction without keys locks a dummy key. Overlapping that with a whole-slot lock is no real conflict.
         let conflict = conflict.filter(|(it, _)| !it.keys.contains(&placeholder));
         assert!(conflict.is_none(), "{lock:?} shares a key with {conflict:?}");
     }
@@ -64,8 +65,8 @@ mod tests {
                 kind.name(nonce, rank, &[KeyLock::of_key(Location { slot: SLOT, hash }, mode)]);
             let value =
                 Transaction { since: 1, nonce, home: SLOT, fence: 0, lease_ms: 1, joins: 0 };
-            let record = Name::of_record(&name);
-            tables.live_cursor(SLOT, record).put_with_expiry(&value.to_bytes(), expiry);
+            let record = Name::of_internal_record(&name);
+            tables.live_key_cursor(SLOT, record).put_with_expiry(&value.to_bytes(), expiry);
         }
         assert_eq!(tables.locks().count(), records.len());
         check_invariants(&tables);

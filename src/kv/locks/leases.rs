@@ -13,7 +13,7 @@ pub(crate) const LEASE_MS: u64 = 2_000;
 /// Stores the record of a lock, or renews it.
 pub(crate) fn put(tables: &mut SlotTables, keeper: Slot, name: &[u8], value: &[u8], lease_ms: u64) {
     let expiry = tables.now_ms(keeper) + lease_ms;
-    tables.live_cursor(keeper, Name::of_record(name)).put_with_expiry(value, expiry);
+    tables.live_key_cursor(keeper, Name::of_internal_record(name)).put_with_expiry(value, expiry);
 }
 
 /// Whether a lock has less than half of its lease left, and so is renewed when it is used.
@@ -26,14 +26,14 @@ pub(crate) fn needs_renewal(tables: &SlotTables, lock: &Lock) -> bool {
 pub(crate) fn renew_pipeline_locks(tables: &mut SlotTables) {
     let due =
         tables.locks().filter(|it| it.kind == LockKind::Pipeline && needs_renewal(tables, it));
-    let due: Vec<_> = due.map(|it| (it.record_slot, it.name.clone())).collect();
+    let due: Vec<_> = due.map(|it| (it.stored_in_slot, it.name.clone())).collect();
     for (record_slot, name) in due {
         put(tables, record_slot, &name, &[], LEASE_MS);
     }
 }
 
 pub(crate) fn remove_lock(tables: &mut SlotTables, record_slot: Slot, name: &[u8]) {
-    tables.live_cursor(record_slot, Name::of_record(name)).remove();
+    tables.live_key_cursor(record_slot, Name::of_internal_record(name)).remove();
 }
 
 /// Returns a lock of the given kind and owner that covers keys of `slot` or is stored in `slot`.
@@ -47,8 +47,11 @@ pub(crate) fn find_by_owner(
     tables.locks_of(slot, kind, owner).next()
 }
 
-/// Returns the locks that prevent migrating `slot`: each is one record for many slots, and would be left behind.
-pub(crate) fn migration_blockers(tables: &SlotTables, slot: Slot) -> impl Iterator<Item = &Lock> {
+/// Returns the locks that prevent migrating `slot`. Each is stored once for many slots, so it cannot move along.
+pub(crate) fn locks_blocking_migration(
+    tables: &SlotTables,
+    slot: Slot,
+) -> impl Iterator<Item = &Lock> {
     tables.locks_on(slot).filter(|lock| {
         lock.kind == LockKind::Pipeline
             || lock.spans_slots() && !is_planted(PlantedBug::GroupedSlotLeaves)

@@ -8,10 +8,12 @@ use sunstar_base::Slot;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::{KeyLock, Lock, LockKind, LockMode};
 use sunstar_store::slots::SlotTables;
-use sunstar_store::table::records::prepare_name;
+use sunstar_store::table::records::prepare_record_name;
 use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::take_word;
-use sunstar_txn::locks::{FREE, LEASE_OVERDUE_PREFIX, WAITING_PREFIX, WaitNotice};
+use sunstar_txn::locks::{
+    LOCK_AVAILABLE_REPLY, OVERDUE_LOCK_REPLY_PREFIX, WAIT_REPLY_PREFIX, WaitNotice,
+};
 
 use super::conflicts::{Conflict, find_conflicting_lock, required_lock};
 use super::leases;
@@ -33,7 +35,7 @@ pub(crate) struct WantedLocks {
     pub(crate) keys: Vec<KeyLock>,
 }
 
-/// The position in the queue of a transaction or pipeline that wants to lock keys.
+/// A transaction's or pipeline's place in the queue of those waiting for key locks.
 #[derive(Clone, Copy)]
 pub(crate) struct QueuePosition {
     ticket: u64,
@@ -48,29 +50,29 @@ impl WantedLocks {
         keys: impl Iterator<Item = &'k [u8]>,
         mode: LockMode,
     ) -> Self {
-        let keys =
-            keys.map(|key| required_lock(tables, Location::of_key(key), Name::of_key(key), mode));
+        let keys = keys
+            .map(|key| required_lock(tables, Location::of_key(key), Name::of_user_key(key), mode));
         Self { awaited_owner: 0, keys: keys.collect() }
     }
 
-    /// Encodes the awaited locks for the client; empty in cluster versions without a lock queue.
+    /// Encodes the locks that blocked a command, so its client can queue for them; empty in versions with no queue.
     pub(crate) fn into_bytes(mut self, tables: &SlotTables) -> Vec<u8> {
         let mut bytes = Vec::new();
-        if tables.context().rules.locks_keys() {
+        if tables.log_context().rules.locks_keys() {
             KeyLock::normalize(&mut self.keys);
             bytes.extend(self.awaited_owner.to_le_bytes());
-            KeyLock::write_list(&self.keys, &mut bytes);
+            KeyLock::encode_list(&self.keys, &mut bytes);
         }
         bytes
     }
 
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<Self> {
-        Some(Self { awaited_owner: take_word(&mut bytes)?, keys: KeyLock::read_list(bytes)? })
+        Some(Self { awaited_owner: take_word(&mut bytes)?, keys: KeyLock::decode_list(bytes)? })
     }
 }
 
 impl QueuePosition {
-    /// Returns the queue position of `ticket`, whose entry is stored in the slot `record_slot`.
+    /// Looks up where the client with the ID `ticket` stands in the lock queue. `record_slot` stores its queue entry.
     pub(crate) fn for_ticket(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Self {
         let arrival_rank = find_entry(tables, record_slot, ticket).map(|queued| queued.age_order);
         Self { ticket, arrival_rank }
@@ -90,17 +92,15 @@ impl QueuePosition {
 
     /// Returns the conflict with a queue entry ahead of this position that wants `key`, if any.
     pub(crate) fn conflict_ahead(self, tables: &SlotTables, key: KeyLock) -> Option<Conflict> {
-        tables
-            .has_waiters()
-            .then(|| find_conflicting_lock(tables, key, |queued| self.is_behind(queued)))?
-            .map(|(lock, key)| Conflict::from_lock(lock, key))
+        let find = || find_conflicting_lock(tables, key, |queued| self.is_behind(queued));
+        tables.has_waiters().then(find)?.map(|(lock, key)| Conflict::from_lock(lock, key))
     }
 }
 
-/// Adds or renews the ticket's queue entry, and returns the answer for its client.
+/// Adds a client to the lock queue under `ticket`, or renews its place, and returns the reply for it.
 ///
-/// On renewal, a command keeps only the keys that are still locked. Otherwise one long-lived lock would indirectly
-/// block transactions on all the command's other keys.
+/// On renewal, a command stays queued only for the keys that are still locked. Otherwise, while it waits for one
+/// long-lived lock, transactions on all its other keys would be stuck behind it.
 pub(crate) fn enqueue(
     tables: &mut SlotTables,
     record_slot: Slot,
@@ -124,10 +124,11 @@ pub(crate) fn enqueue(
     leases::put(tables, record_slot, &name, &wanted.awaited_owner.to_le_bytes(), LEASE_MS);
     let queued = find_entry(tables, record_slot, ticket).expect("it was just stored");
     let Some(is_overdue) = blocked_keys(tables, queued).map(|it| it.1).max() else {
-        return FREE.to_vec();
+        return LOCK_AVAILABLE_REPLY.to_vec();
     };
     let notice = WaitNotice { token: wakeup_token(tables, queued), pause_ms: RENEWAL_INTERVAL_MS };
-    notice.encode_with_prefix(if is_overdue { LEASE_OVERDUE_PREFIX } else { WAITING_PREFIX })
+    let prefix = if is_overdue { OVERDUE_LOCK_REPLY_PREFIX } else { WAIT_REPLY_PREFIX };
+    notice.encode_with_prefix(prefix)
 }
 
 pub(crate) fn dequeue(tables: &mut SlotTables, record_slot: Slot, ticket: u64) {
@@ -142,15 +143,15 @@ pub(crate) fn take_wakeup_tokens(tables: &mut SlotTables) -> Vec<u64> {
         return Vec::new();
     }
     let is_due = |queued: &&Lock| {
-        !tables.owns(queued.record_slot) || blocked_keys(tables, queued).next().is_none()
+        !tables.owns(queued.stored_in_slot) || blocked_keys(tables, queued).next().is_none()
     };
     tables.lock_waiters().filter(is_due).map(|queued| wakeup_token(tables, queued)).collect()
 }
 
 /// Blocks new locks on a slot that is waiting to migrate. Otherwise overlapping locks could starve the migration.
 pub(crate) fn enqueue_migration(tables: &mut SlotTables, slot: Slot) {
-    if tables.context().rules.locks_keys() && !is_planted(PlantedBug::MoveStarves) {
-        let slot_lock = [KeyLock::of_slot(slot, LockMode::Exclusive)];
+    if tables.log_context().rules.locks_keys() && !is_planted(PlantedBug::MoveStarves) {
+        let slot_lock = [KeyLock::of_whole_slot(slot, LockMode::Exclusive)];
         let name = LockKind::QueuedCommand.name(MIGRATION_TICKET, 0, &slot_lock);
         leases::put(tables, slot, &name, &[], LEASE_MS);
     }
@@ -165,18 +166,19 @@ pub(crate) fn dequeue_migration(tables: &mut SlotTables, slot: Slot) {
 }
 
 fn find_entry(tables: &SlotTables, record_slot: Slot, ticket: u64) -> Option<&Lock> {
-    let find_kind =
-        |kind| tables.locks_of(record_slot, kind, ticket).find(|it| it.record_slot == record_slot);
+    let find_kind = |kind| {
+        tables.locks_of(record_slot, kind, ticket).find(|it| it.stored_in_slot == record_slot)
+    };
     let kinds = [LockKind::QueuedCommand, LockKind::QueuedLock];
     tables.has_waiters().then(|| kinds.into_iter().find_map(find_kind))?
 }
 
 fn wakeup_token(tables: &SlotTables, queued: &Lock) -> u64 {
-    let counters = [queued.owner, queued.record_slot.number().into()];
-    content_hash::of_counters(tables.context().rules, counters)
+    let counters = [queued.owner, queued.stored_in_slot.number().into()];
+    content_hash::of_counters(tables.log_context().rules, counters)
 }
 
-/// Returns the keys that a queue entry still waits for, each with whether the blocking lock's lease has expired.
+/// Returns the keys that a queued lock request still waits for, each with whether its holder's lease has expired.
 fn blocked_keys<'a>(
     tables: &'a SlotTables,
     queued: &'a Lock,
@@ -194,7 +196,7 @@ fn blocked_keys<'a>(
             return None;
         }
         if key.slot().map_or(tables.has_locked_slots(), |slot| tables.is_slot_locked(slot)) {
-            let slot = key.slot().unwrap_or(queued.record_slot);
+            let slot = key.slot().unwrap_or(queued.stored_in_slot);
             return Some((key, !has_live_range_lock(tables, slot)));
         }
         let blocker =
@@ -206,13 +208,15 @@ fn blocked_keys<'a>(
 /// Returns whether a lock is that of a transaction whose lease has ended.
 pub(crate) fn is_txn_lease_expired(tables: &SlotTables, lock: &Lock) -> bool {
     let record = tables.lock_record(lock).filter(|_| lock.kind == LockKind::Prepared);
-    record.is_some_and(|it| is_lease_expired(tables, lock.record_slot, it))
+    record.is_some_and(|it| is_lease_expired(tables, lock.stored_in_slot, it))
 }
 
 fn has_live_range_lock(tables: &SlotTables, slot: Slot) -> bool {
     tables.locked_range(slot..=slot).is_some_and(|range| {
-        let record =
-            tables.live_entry(*range.start(), Name::of_record(&prepare_name(Some(*range.end()))));
+        let record = tables.live_entry(
+            *range.start(),
+            Name::of_internal_record(&prepare_record_name(Some(*range.end()))),
+        );
         record.is_some_and(|it| !is_lease_expired(tables, *range.start(), it))
     })
 }

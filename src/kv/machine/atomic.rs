@@ -18,7 +18,7 @@
 use sunstar_base::Slot;
 use sunstar_store::indexes::LockMode;
 
-use super::batch::{Batch, LOCKED_OUTCOME};
+use super::batch::{Batch, KEY_LOCKED_OUTCOME};
 use crate::api::command::{Answer, Command, Operation, Position, Status};
 use crate::commands::native::execute::{Outcome, execute};
 use crate::locks::conflicts::is_unlocked;
@@ -39,7 +39,7 @@ impl Batch<'_> {
         commands: &[Option<Command<'_>>],
     ) -> Vec<Answer> {
         assert!(first.index == self.log_index, "{first:?} applied in entry {}", self.log_index);
-        let places = (first.position..).map(|position| Position { position, ..first });
+        let places = (first.within_entry..).map(|within_entry| Position { within_entry, ..first });
         // Redis commands are not allowed in an atomic batch of native operations; they use `EXEC` for atomicity.
         let known = |command: &Option<Command<'_>>| {
             command.is_some_and(|command| !matches!(command.operation, Operation::Call { .. }))
@@ -47,9 +47,7 @@ impl Batch<'_> {
         let all_known = commands.iter().all(known).then(|| commands.iter().copied().flatten());
         let Some(known) = all_known.map(Iterator::collect::<Vec<_>>) else {
             let rows = places.zip(commands);
-            return rows
-                .map(|(place, command)| reject_unsupported(place, known(command)))
-                .collect();
+            return rows.map(|(place, it)| reject_unsupported(place, known(it))).collect();
         };
         let mut lookups = known.iter().map(|command| self.session.look_up(command.sequence));
         let outcomes = if lookups.all(|lookup| matches!(lookup, SequenceState::New)) {
@@ -61,8 +59,8 @@ impl Batch<'_> {
         let mut answers: Vec<_> = rows
             .map(|((place, command), outcome)| self.cache_or_replay_answer(place, command, outcome))
             .collect();
-        if let Some(last) = answers.last_mut().filter(|it| (it.status, it.number) == LOCKED_OUTCOME)
-        {
+        let locked = answers.last_mut().filter(|it| (it.status, it.number) == KEY_LOCKED_OUTCOME);
+        if let Some(last) = locked {
             last.reply = self.locks_to_await(&known);
         }
         answers
@@ -97,7 +95,7 @@ impl Batch<'_> {
             .map_or_else(|refusal| vec![refusal; commands.len()], |()| outcomes)
     }
 
-    /// Returns the session's cached answer for a duplicate command. For a new command, caches and returns `outcome`.
+    /// Answers a retried command from the session's result cache. For a new command, caches and returns `outcome`.
     fn cache_or_replay_answer(
         &mut self,
         place: Position,
@@ -110,8 +108,8 @@ impl Batch<'_> {
             SequenceState::Forgotten => refused(Status::Forgotten),
             SequenceState::WindowExceeded => refused(Status::WindowExceeded),
             SequenceState::New => {
-                let (Position { index, position }, (status, number)) = (place, outcome);
-                let result = CachedResult { number, index, position, status };
+                let (Position { index, within_entry }, (status, number)) = (place, outcome);
+                let result = CachedResult { number, index, within_entry, status };
                 self.session_totals.cache_result(self.session, command.sequence, result);
                 result.answer(false)
             }

@@ -7,20 +7,18 @@ use sunstar_base::stage::Owner;
 use sunstar_base::{GroupId, Index, Rules, Sequence, SessionId, Slot, sources};
 use sunstar_store::allocation::ONE_BYTE_GROWTH_MAX;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{AccessKind, PREFETCH_BATCH, prefetch_calls};
+use sunstar_store::slots::{AccessKind, PREFETCH_BATCH, prefetch_keys_of_calls};
 use sunstar_store::table::Location;
 use sunstar_txn::{FOREIGN_KEY_ANSWER, Step};
 
-use super::{Dataset, Machine, SUSPENDED_PANIC};
+use super::{CALL_SUSPENDED_PANIC_TEXT, Dataset, Machine};
 use crate::api::command::{Answer, Command, Operation, Position, SessionError, Status};
 use crate::api::limits::Limits;
-use crate::api::memory_budget::{
-    DataLimit, EntryMemoryLimits, MemoryBudget, OutOfMemory, SizeLimit,
-};
+use crate::api::memory_budget::{DataLimit, EntryMemoryLimits, MemoryBudget, OutOfMemory};
 use crate::api::reply_bytes::ReplyBytes;
 use crate::calls::keyspace::{CallContext, GroupLogPosition};
 use crate::commands::entry;
-use crate::commands::native::execute::{Outcome, execute, execute_at_location};
+use crate::commands::native::execute::{Outcome, execute, execute_with_key_location};
 use crate::commands::native::fast_path;
 use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
@@ -37,7 +35,7 @@ const OPERATOR_SKIPPED_REPLY: &[u8] =
     b"-ERR not executed: an operator had this command skipped, because it crashed the server\r\n";
 
 /// The outcome of a command whose slot is owned but whose key is locked.
-pub(super) const LOCKED_OUTCOME: Outcome = (Status::WrongSlot, 1);
+pub(super) const KEY_LOCKED_OUTCOME: Outcome = (Status::WrongSlot, 1);
 
 /// Applies one session's commands within one log entry.
 pub struct Batch<'a> {
@@ -53,19 +51,19 @@ pub struct Batch<'a> {
     limits: &'a Limits,
     /// The bytes of sessions and metadata when the batch began.
     overhead_bytes: u64,
-    /// The memory use of the key tables below which native-protocol commands skip the memory check.
+    /// While the key tables use fewer bytes than this, native-protocol commands skip the memory limit check.
     memory_check_threshold: u64,
     /// The bytes of the replies to the batch's calls so far. One frame must hold them all.
     reply_bytes: usize,
     /// Whether a command was deferred for lack of memory or of a script's source, so all later commands are deferred too.
     defers_later_commands: bool,
     /// Whether the previous command could not run, or depended on a command that could not.
-    is_blocked: bool,
+    is_previous_command_blocked: bool,
     /// Returns whether the command at a log position may run only if the previous command did.
     depends_on_previous: &'a dyn Fn(Position) -> bool,
     /// The slots in which a command hit a lock. Later commands of the same ordered sequence must not overtake it there.
     locked_slots: BTreeSet<Slot>,
-    /// Returns whether the command at a log position starts an independent sequence, and so may overtake earlier ones.
+    /// Returns whether the command at a log position is independent of earlier commands, and so may run before them.
     may_overtake_earlier: &'a dyn Fn(Position) -> bool,
     /// The ID under which the client's chunked uploads and replies are stored, if it supports chunked replies.
     chunk_owner: Option<Owner>,
@@ -84,35 +82,37 @@ impl Machine {
         session: SessionId,
         lowest_awaited: Sequence,
     ) -> Result<Batch<'_>, SessionError> {
-        let (AppliedEntry { index, timestamp, version, .. }, group) = (self.applied, self.group);
-        let Dataset { sessions, state } = self.dataset.as_deref_mut().expect(SUSPENDED_PANIC);
+        let AppliedEntry { index, timestamp, cluster_version, .. } = self.applied;
+        let rules = cluster_version.rules();
+        let Dataset { sessions, state } =
+            self.dataset.as_deref_mut().expect(CALL_SUSPENDED_PANIC_TEXT);
         let (session_bytes, metadata) =
             (sessions.bytes_excluding_session(session), self.metadata.bytes().len() as u64);
         let (session, session_totals) = sessions.begin_batch(session, lowest_awaited, timestamp)?;
-        let overhead_bytes = session_bytes + session.bytes() + metadata;
+        let overhead_bytes = session_bytes + session.memory_bytes() + metadata;
+        let bytes_max = self.memory_limits.size_limit.bytes_max;
         let mut memory_check_threshold =
-            MemoryBudget::memory_check_threshold(self.memory_limits.size_limit, overhead_bytes);
+            MemoryBudget::memory_check_threshold(bytes_max, overhead_bytes);
         if let Some(limit) = self.memory_limits.data_limit {
             let bytes_max =
                 state.tables.memory().saturating_add(limit.growth_bytes_max(&state.tables));
-            memory_check_threshold = memory_check_threshold.min(
-                MemoryBudget::memory_check_threshold(SizeLimit { bytes_max, is_hard: true }, 0),
-            );
+            memory_check_threshold =
+                memory_check_threshold.min(MemoryBudget::memory_check_threshold(bytes_max, 0));
         }
         Ok(Batch {
             state,
             session,
             session_totals,
             log_index: index,
-            group,
-            rules: version.rules(),
+            group: self.group,
+            rules,
             memory_check_threshold,
             memory_limits: &mut self.memory_limits,
-            limits: if version.rules().meters_calls() { &self.limits } else { &Limits::STANDARD },
+            limits: if rules.meters_calls() { &self.limits } else { &Limits::STANDARD },
             overhead_bytes,
             reply_bytes: 0,
             defers_later_commands: false,
-            is_blocked: false,
+            is_previous_command_blocked: false,
             depends_on_previous: &|_| false,
             locked_slots: BTreeSet::new(),
             may_overtake_earlier: &|_| false,
@@ -131,12 +131,12 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Sets which commands start an independent sequence. Commands on one slot keep their order only within a sequence.
-    pub fn set_ordered_run_starts(&mut self, starts_sequence: &'a dyn Fn(Position) -> bool) {
+    /// Sets which commands may overtake earlier ones on the same slot. Each starts a new run of ordered commands.
+    pub fn set_may_overtake_earlier(&mut self, starts_sequence: &'a dyn Fn(Position) -> bool) {
         self.may_overtake_earlier = starts_sequence;
     }
 
-    /// Enables chunked replies for the batch if `owner` is given.
+    /// Lets the batch's long replies be stored for `owner` to fetch in chunks. `None` disables that.
     pub const fn set_chunk_owner(&mut self, owner: Option<Owner>) {
         self.chunk_owner = owner;
     }
@@ -162,7 +162,7 @@ impl<'a> Batch<'a> {
         let (mut next, mut located) =
             ([None; PREFETCH_BATCH], [Location::default(); PREFETCH_BATCH]);
         loop {
-            // Count the filled array elements and visit only those: with many groups, most frames have one or two commands.
+            // Track how much of the prefetch arrays is used, to skip the rest: with many groups, frames have few commands.
             let mut count = 0;
             for ((next, at), command) in next.iter_mut().zip(&mut located).zip(&mut commands) {
                 *next = command;
@@ -174,11 +174,12 @@ impl<'a> Batch<'a> {
                     Some(Command { operation: Operation::Call { call, .. }, .. }) => call,
                     _ => &[],
                 };
-                prefetch_calls(&self.state.tables, &located[..count], AccessKind::Write, &call_at);
+                let tables = &self.state.tables;
+                prefetch_keys_of_calls(tables, &located[..count], AccessKind::Write, &call_at);
             }
             for (command, at) in next[..count].iter().zip(&located) {
                 on_answer(*command, self.apply_at(position, *command, *at));
-                position.position += 1;
+                position.within_entry += 1;
             }
             if count < PREFETCH_BATCH {
                 return;
@@ -211,8 +212,12 @@ impl<'a> Batch<'a> {
         let reply = matches!(operation, Operation::Call { .. })
             .then(|| ReplyBytes::from(OPERATOR_SKIPPED_REPLY));
         let status = if reply.is_some() { Status::Ok } else { Status::Aborted };
-        let result =
-            CachedResult { number: 0, index: place.index, position: place.position, status };
+        let result = CachedResult {
+            number: 0,
+            index: place.index,
+            within_entry: place.within_entry,
+            status,
+        };
         self.cache_result(sequence, result, reply.as_ref());
         Answer { reply, ..result.answer(false) }
     }
@@ -230,7 +235,7 @@ impl<'a> Batch<'a> {
             SequenceState::New => self.execute(place, &command, at),
             SequenceState::Executed(_) if is_planted(PlantedBug::RetryExecuted) => execute_again(),
             SequenceState::Executed(result) if is_planted(PlantedBug::RepeatedElsewhere) => {
-                Answer { logged_at: place, ..result.answer(true) }
+                Answer { log_position: place, ..result.answer(true) }
             }
             SequenceState::Executed(result) => {
                 let reply = self.session.reply(command.sequence).cloned();
@@ -250,12 +255,13 @@ impl<'a> Batch<'a> {
         self.defers_later_commands |= is_call && !self.has_reply_capacity();
         let change_mark =
             self.state.tables.key_changes_mut().map_or(0, |changes| changes.position());
-        self.is_blocked = self.is_blocked && (self.depends_on_previous)(log_position)
+        self.is_previous_command_blocked = self.is_previous_command_blocked
+            && (self.depends_on_previous)(log_position)
             || !self.locked_slots.is_empty()
                 && self.would_overtake_lock_waiter(log_position, command);
         let (outcome, reply) = match command.operation {
             // The rejection is cached, so that a late duplicate is not executed once memory is available.
-            _ if self.defers_later_commands || self.is_blocked => {
+            _ if self.defers_later_commands || self.is_previous_command_blocked => {
                 ((Status::WindowExceeded, 0), None)
             }
             Operation::Call { slot, call }
@@ -290,25 +296,26 @@ impl<'a> Batch<'a> {
                 if self.state.tables.memory() + 2 * operation.size() as u64
                     <= self.memory_check_threshold =>
             {
-                (execute_at_location(&mut self.state.tables, operation, at), None)
+                (execute_with_key_location(&mut self.state.tables, operation, at), None)
             }
             ref operation => (self.execute_within_budget(operation), None),
         };
-        self.is_blocked |=
+        self.is_previous_command_blocked |=
             outcome.0 == Status::WrongSlot || reply.as_deref() == Some(FOREIGN_KEY_ANSWER);
-        let looked_up = if is_call { self.state.lookups.take().to_packed_i64() } else { 0 };
-        let (Position { index, position }, (status, number)) = (log_position, outcome);
+        let looked_up = if is_call { self.state.lookup_counts.take().to_packed_i64() } else { 0 };
+        let (Position { index, within_entry }, (status, number)) = (log_position, outcome);
         if let Some(changes) = self.state.tables.key_changes_mut() {
-            changes.attribute_to_command((self.group, index, position), change_mark);
+            changes.attribute_to_command((self.group, index, within_entry), change_mark);
         }
-        if self.rules.removes_due_keys_per_command() && !is_planted(PlantedBug::DueKeysPileUp) {
+        let removes_due_keys = self.rules.removes_due_keys_per_command();
+        if removes_due_keys && !is_planted(PlantedBug::DueKeysPileUp) {
             self.state.tables.remove_expired(EXPIRED_KEYS_PER_COMMAND);
         }
-        let result = CachedResult { number, index, position, status };
+        let result = CachedResult { number, index, within_entry, status };
         self.cache_result(command.sequence, result, reply.as_ref());
-        // Keyspace hits and misses, and the locks to wait for, are reported only now and not cached for retries.
+        // Add the blocking locks and the keyspace hit and miss counts after caching the result, so a retry omits them.
         let reply =
-            if outcome == LOCKED_OUTCOME { self.locks_to_await(&[*command]) } else { reply };
+            if outcome == KEY_LOCKED_OUTCOME { self.locks_to_await(&[*command]) } else { reply };
         Answer { reply, number: number | looked_up, ..result.answer(false) }
     }
 
@@ -347,7 +354,8 @@ impl<'a> Batch<'a> {
             && !matches!(command.operation, Operation::Call { call, .. } if Step::passes_holds(call))
     }
 
-    /// Encodes the locks that the client must wait for after a conflict of one call, or of native commands on one slot.
+    /// Encodes the reply that tells a client which locks to wait for, after `commands` have run into a locked key.
+    /// `commands` is one Redis call, or native commands on one slot.
     #[cold]
     pub(super) fn locks_to_await(&mut self, commands: &[Command<'_>]) -> Option<ReplyBytes> {
         let (tables, first) =
@@ -389,7 +397,7 @@ impl<'a> Batch<'a> {
             (self.state.tables.memory(), self.overhead_bytes + self.reply_bytes as u64);
         let mut budget =
             MemoryBudget::new(self.memory_limits.size_limit, self.limits, before, others);
-        budget.is_final_attempt =
+        budget.is_last_attempt =
             self.memory_limits.size_limit.is_hard && self.rules.drains_when_full();
         if let Some(limit) = self.memory_limits.data_limit {
             budget.set_data_limit(limit, &self.state.tables);
@@ -401,7 +409,7 @@ impl<'a> Batch<'a> {
     fn reject_for_memory(&mut self, oom: OutOfMemory) -> Outcome {
         self.defers_later_commands = !self.memory_limits.record_shortage(oom);
         if self.defers_later_commands {
-            self.state.tables.protect_call_keys();
+            self.state.tables.protect_keys_until_retry();
         }
         (if self.defers_later_commands { Status::WindowExceeded } else { Status::MemoryFull }, 0)
     }

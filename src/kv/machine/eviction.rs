@@ -7,7 +7,7 @@ use sunstar_base::eviction::Eviction;
 use sunstar_base::limits::DATABASES;
 use sunstar_base::{Slot, Term, WallTime};
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{DataSize, EvictionGoal, Victim};
+use sunstar_store::slots::{EvictionGoal, UserDataSize, Victim};
 use sunstar_store::table::{Location, Name};
 use sunstar_txn::encoding::{take_argument, take_word};
 
@@ -30,23 +30,23 @@ pub struct EvictionList {
 }
 
 impl Machine {
-    /// Returns the part of [`Self::bytes`] used by clients' keys and values in served slots, excluding working memory.
-    pub fn data_size(&self) -> DataSize {
-        self.summary.as_ref().map_or_else(|| self.tables().data_size(), |summary| summary.data_size)
+    /// Returns the part of [`Self::memory_bytes`] used by clients' keys and values in served slots, excluding working memory.
+    pub fn data_size(&self) -> UserDataSize {
+        self.cached_summary.as_ref().map_or_else(|| self.tables().data_size(), |it| it.data_size)
     }
 
     /// Recomputes [`Self::data_size`] from every key; a difference is a bug. A suspended machine returns the cached value.
-    pub fn recomputed_data_size(&self) -> DataSize {
-        let Some(summary) = &self.summary else { return self.tables().recomputed_data_size() };
-        summary.data_size
+    pub fn recomputed_data_size(&self) -> UserDataSize {
+        let summary = self.cached_summary.as_ref();
+        summary.map_or_else(|| self.tables().recomputed_data_size(), |it| it.data_size)
     }
 
     /// Sets the group's share of `maxmemory` for the rest of the log entry. Has no effect before cluster version 6.
     pub fn set_data_limit(&mut self, limit: DataLimit) {
         if self.rules().separates_working_memory() {
             let [all, served] = [self.tables().total_data(), self.data_size()];
-            let moving =
-                all.unevictable(limit.evictable_keys) - served.unevictable(limit.evictable_keys);
+            let moving = all.unevictable_bytes(limit.evictable_keys)
+                - served.unevictable_bytes(limit.evictable_keys);
             let bytes_max = limit.bytes_max.saturating_add(moving);
             self.memory_limits.data_limit = Some(DataLimit { bytes_max, ..limit });
         }
@@ -54,22 +54,24 @@ impl Machine {
 
     /// Takes the smallest number of bytes by which a command has exceeded `maxmemory` since the last call, if any did.
     pub const fn take_excess_data_bytes(&mut self) -> Option<u64> {
-        self.memory_limits.data_excess_bytes.take()
+        self.memory_limits.excess_data_bytes.take()
     }
 
-    /// Returns the bytes that prepared transactions will free, so that a key moving between groups is not counted twice.
+    /// Returns the bytes that prepared transactions will free when they commit. Without subtracting them, a key that a
+    /// transaction moves to another group would count towards memory use twice.
     pub fn pending_removal_bytes(&self) -> u64 {
         let state = self.dataset.as_ref().map(|content| &content.state);
-        state.map_or(0, |state| state.pending_removals.bytes(&state.tables))
+        state.map_or(0, |state| state.pending_txn_removals.bytes_to_free(&state.tables))
     }
 
-    /// Returns the bytes of keys that may not be evicted at log time `now`, as commands waiting for memory use them.
+    /// Returns the size of the keys protected from eviction at `now` because commands that wait for memory need them.
     pub fn eviction_exempt_bytes(&self, now: WallTime) -> u64 {
-        self.tables_unless_suspended().map_or(0, |tables| tables.protected_bytes(now.0 / 1_000))
+        self.tables_unless_suspended()
+            .map_or(0, |tables| tables.eviction_protected_bytes(now.0 / 1_000))
     }
 
-    /// Starts tracking key accesses for an eviction policy and Raft term. `now` returns the log time. Has no effect
-    /// while the machine is suspended.
+    /// Sets the eviction policy and the Raft term for which key accesses are tracked. `now` returns the log time. Has
+    /// no effect while a long-running command is suspended.
     #[inline]
     pub fn set_eviction(&mut self, rule: Option<(Eviction, Term)>, now: impl FnOnce() -> WallTime) {
         if self.tables_unless_suspended().is_some_and(|tables| tables.eviction_config() != rule) {
@@ -81,9 +83,8 @@ impl Machine {
     /// while a command is suspended.
     pub fn sample_eviction_ranks(&self, count: usize, now: WallTime) -> Vec<(u64, u64)> {
         self.tables_unless_suspended().map_or_else(Vec::new, |tables| {
-            tables.sample_eviction_ranks(count, now.0 / 1_000, &|slot, key| {
-                self.is_unlocked(slot, key)
-            })
+            let now_ms = now.0 / 1_000;
+            tables.sample_eviction_ranks(count, now_ms, &|slot, key| self.is_unlocked(slot, key))
         })
     }
 
@@ -93,9 +94,9 @@ impl Machine {
         let chosen = self.tables().choose_victims(goal, now.0 / 1_000, &is_open);
         let is_full = chosen.len() >= goal.keys_max / 2;
         let mut victims = EvictionList { is_full, ..EvictionList::default() };
-        for (Victim { name, version }, cost) in chosen {
+        for (Victim { name, key_version }, cost) in chosen {
             victims.encoded_keys.push(name.database);
-            victims.encoded_keys.extend(version.to_le_bytes());
+            victims.encoded_keys.extend(key_version.to_le_bytes());
             push_argument(&mut victims.encoded_keys, name.key);
             victims.freed_bytes += cost;
             if victims.encoded_keys.len() >= VICTIM_LIST_BYTES_MAX {
@@ -106,7 +107,7 @@ impl Machine {
     }
 
     fn is_unlocked(&self, slot: Slot, key: &[u8]) -> bool {
-        let at = || Location { slot, hash: Name::of_key(key).hash() };
+        let at = || Location { slot, hash: Name::of_user_key(key).hash() };
         !self.tables().has_locks() || is_unlocked(self.tables(), at(), key, LockMode::Exclusive)
     }
 
@@ -130,6 +131,6 @@ impl Machine {
 
 fn decode_victim<'a>(list: &mut &'a [u8]) -> Option<Victim<'a>> {
     let database = *list.split_off_first().filter(|&&database| database < DATABASES)?;
-    let version = take_word(list)?;
-    Some(Victim { name: Name { database, ..Name::of_key(take_argument(list)?) }, version })
+    let key_version = take_word(list)?;
+    Some(Victim { name: Name { database, ..Name::of_user_key(take_argument(list)?) }, key_version })
 }

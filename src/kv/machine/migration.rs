@@ -5,10 +5,10 @@
 //! IDs, and `export` for chunks.
 
 use sunstar_base::{Index, Slot, SlotSet, WallTime};
-use sunstar_store::indexes::{ClockOffsets, Lock};
-use sunstar_store::slots::{ImportProgress, SlotCounts, SlotState, SlotTables};
+use sunstar_store::indexes::{Lock, SlotClockOffsets};
+use sunstar_store::slots::{ImportProgress, SlotCountsByState, SlotState, SlotTables};
 use sunstar_store::transfer::{
-    EntryChange, Piece, PieceHeader, SlotError, SlotExport, set_slot_time,
+    EntryChange, SlotChunk, SlotChunkHeader, SlotError, SlotExport, set_chunk_slot_time,
 };
 
 use super::Machine;
@@ -33,7 +33,7 @@ impl Machine {
     }
 
     /// Returns the number of slots in each ownership state.
-    pub fn slot_counts(&self) -> SlotCounts {
+    pub fn slot_counts(&self) -> SlotCountsByState {
         self.slot_ownership().counts()
     }
 
@@ -47,14 +47,15 @@ impl Machine {
             SlotState::Frozen { .. } => true,
             state => return Err(SlotError::WrongState { slot, state }),
         };
-        let table = self.tables().share_table(slot);
-        let export = SlotExport::new(slot, table, is_final, self.slot_time(slot, self.clock()));
-        Ok(export.with_memory_rules(self.rules()))
+        let table = self.tables().snapshot_slot_table(slot);
+        let export =
+            SlotExport::new(slot, table, is_final, self.add_slot_clock_offset(slot, self.clock()));
+        Ok(export.with_memory_estimate_rules(self.rules()))
     }
 
-    /// Sets the timestamp of a transfer chunk of `slot` to the send time `now`, regardless of when it was exported.
-    pub fn set_chunk_timestamp(&self, slot: Slot, chunk: &mut [u8], now: WallTime) {
-        set_slot_time(chunk, self.slot_time(slot, now.max(self.clock())));
+    /// Stamps a chunk of the migrating `slot` with the time `now` at which it is sent, not the time it was built.
+    pub fn set_chunk_send_time(&self, slot: Slot, chunk: &mut [u8], now: WallTime) {
+        set_chunk_slot_time(chunk, self.add_slot_clock_offset(slot, now.max(self.clock())));
     }
 
     /// Starts serving a new, empty slot that no group has ever owned. Does nothing if the slot is already served.
@@ -104,18 +105,18 @@ impl Machine {
     /// # Errors
     /// If the chunk is malformed or out of order. Nothing was changed.
     pub fn import_chunk(&mut self, bytes: &[u8]) -> Result<ImportProgress, SlotError> {
-        let chunk = Piece::parse(bytes)?;
+        let chunk = SlotChunk::parse(bytes)?;
         let header = chunk.header;
         let import = self.find_import(header.slot, header.import_id)?;
         if header.sequence < import.next {
             return Ok(import);
         }
         self.check_chunk_order(&header, &import)?;
-        // The source group already runs the chunk's cluster version, so every node supports it.
-        if chunk.min_cluster_version() > self.version() {
+        // Upgrade if the chunk needs it. That is safe: its sender could upgrade only once all nodes were able to.
+        if chunk.min_cluster_version() > self.cluster_version() {
             self.raise_cluster_version(chunk.min_cluster_version());
         }
-        for change in chunk.changes() {
+        for change in chunk.entry_changes() {
             match change {
                 EntryChange::Put { name, meta, format, value } => {
                     let tables = self.tables_mut();
@@ -126,9 +127,10 @@ impl Machine {
                 }
             }
         }
-        self.advance_slot_time(&header);
-        let PieceHeader { is_last: round_done, is_final, new_hash: hash, .. } = header;
-        let import = ImportProgress { next: import.next + 1, hash, is_final, round_done, ..import };
+        self.advance_imported_slot_clock(&header);
+        let SlotChunkHeader { is_last: is_round_done, is_final, hash_after: hash, .. } = header;
+        let import =
+            ImportProgress { next: import.next + 1, hash, is_final, is_round_done, ..import };
         self.set_slot_state(header.slot, SlotState::Arriving(import));
         Ok(import)
     }
@@ -138,12 +140,12 @@ impl Machine {
     /// # Errors
     /// [`SlotError::MigrationIncomplete`] if chunks are missing, [`SlotError::WrongContent`] if the content differs
     /// from the source's; [`SlotError::StaleMigration`] or [`SlotError::WrongState`] if no import has the ID `import_id`.
-    pub fn serve_slot(&mut self, slot: Slot, import_id: Index) -> Result<(), SlotError> {
+    pub fn serve_imported_slot(&mut self, slot: Slot, import_id: Index) -> Result<(), SlotError> {
         if self.slot_state(slot) == SlotState::Served {
             return Ok(());
         }
         let import_id = self.find_import(slot, import_id)?;
-        if !(import_id.round_done && import_id.is_final) {
+        if !(import_id.is_round_done && import_id.is_final) {
             return Err(SlotError::MigrationIncomplete { slot });
         }
         self.check_content_hash(slot, import_id.hash)?;
@@ -161,36 +163,36 @@ impl Machine {
     pub fn freeze_slot(&mut self, slot: Slot) -> Result<Index, SlotError> {
         let tables = self.tables();
         let is_in_range = tables.locked_range(slot..=slot).is_some();
-        let is_stuck = leases::migration_blockers(tables, slot)
+        let is_stuck = leases::locks_blocking_migration(tables, slot)
             .any(|lock| queue::is_txn_lease_expired(tables, lock));
         match self.slot_state(slot) {
-            // An abandoned transaction's lock may last while another group is down. Do not queue the migration behind
-            // it, since that would block all new locks on the slot.
+            // An abandoned transaction may keep its lock for as long as another group is down. So fail instead of
+            // waiting for the lock: a waiting migration blocks all new locks on the slot.
             state @ SlotState::Served if is_stuck => Err(SlotError::WrongState { slot, state }),
-            // Locks that span several slots are stored in another slot's record, which would not migrate with this slot.
+            // Wait for locks on several slots: another slot stores them, so they would not move with this one.
             state @ SlotState::Served
                 if is_in_range && !is_planted(PlantedBug::HeldRunFrozen)
-                    || self.tables().is_involved_in_slot_lock(slot)
-                    || leases::migration_blockers(self.tables(), slot).next().is_some() =>
+                    || self.tables().is_locked_or_stores_lock(slot)
+                    || leases::locks_blocking_migration(self.tables(), slot).next().is_some() =>
             {
                 queue::enqueue_migration(self.tables_mut(), slot);
                 Err(SlotError::WrongState { slot, state })
             }
             SlotState::Served => Ok(self.freeze(slot)),
-            SlotState::Frozen { log_index } => Ok(log_index),
+            SlotState::Frozen { frozen_at_index } => Ok(frozen_at_index),
             state => Err(SlotError::WrongState { slot, state }),
         }
     }
 
     fn freeze(&mut self, slot: Slot) -> Index {
-        let log_index = self.applied().0;
+        let frozen_at_index = self.applied().0;
         queue::dequeue_migration(self.tables_mut(), slot);
         // This group will not see the slot's further changes, so caching clients must drop their keys.
         if let Some(changes) = self.tables_mut().key_changes_mut() {
             changes.invalidate_all();
         }
-        self.set_slot_state(slot, SlotState::Frozen { log_index });
-        log_index
+        self.set_slot_state(slot, SlotState::Frozen { frozen_at_index });
+        frozen_at_index
     }
 
     /// Resumes serving a frozen slot. The destination group must have permanently rejected this migration.
@@ -199,11 +201,11 @@ impl Machine {
     /// [`SlotError::WrongState`] if the slot is not frozen, [`SlotError::StaleMigration`] if its freeze ID is not `named`.
     pub fn unfreeze_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         match self.slot_state(slot) {
-            SlotState::Frozen { log_index: since } if since == named => {
+            SlotState::Frozen { frozen_at_index: since } if since == named => {
                 self.set_slot_state(slot, SlotState::Served);
                 Ok(())
             }
-            SlotState::Frozen { log_index: since } => {
+            SlotState::Frozen { frozen_at_index: since } => {
                 Err(SlotError::StaleMigration { slot, named, since })
             }
             state => Err(SlotError::WrongState { slot, state }),
@@ -219,7 +221,7 @@ impl Machine {
     pub fn drop_slot(&mut self, slot: Slot, named: Index) -> Result<(), SlotError> {
         let since = match self.slot_state(slot) {
             SlotState::Absent => return Ok(()),
-            SlotState::Frozen { log_index: since }
+            SlotState::Frozen { frozen_at_index: since }
             | SlotState::Arriving(ImportProgress { id: since, .. }) => since,
             state @ SlotState::Served => return Err(SlotError::WrongState { slot, state }),
         };
@@ -235,7 +237,9 @@ impl Machine {
     /// Returns whether an importing slot has received a full copy, which matches its source's content when it was sent.
     pub fn has_complete_copy(&self, slot: Slot) -> bool {
         let SlotState::Arriving(import) = self.slot_state(slot) else { return false };
-        import.round_done && import.next > 0 && self.check_content_hash(slot, import.hash).is_ok()
+        import.is_round_done
+            && import.next > 0
+            && self.check_content_hash(slot, import.hash).is_ok()
     }
 
     /// Serves a slot with the best available data: its frozen content, a completely imported copy, or no keys. The
@@ -247,9 +251,9 @@ impl Machine {
             self.discard_slot(slot);
         }
         self.set_slot_state(slot, SlotState::Served);
-        // Remove imported multi-slot prepare records. They are stale: the other slots in this group already have their
-        // writes.
-        let is_copied = |it: &&Lock| is_arriving && it.record_slot == slot && it.spans_slots();
+        // If the slot was migrating in, drop the prepared multi-slot transactions that were copied with it. They are
+        // stale, because this group's other slots have already applied their writes.
+        let is_copied = |it: &&Lock| is_arriving && it.stored_in_slot == slot && it.spans_slots();
         let copied = self.tables().locks_on(slot).filter(is_copied);
         for name in copied.map(|it| it.name.clone()).collect::<Vec<_>>() {
             leases::remove_lock(self.tables_mut(), slot, &name);
@@ -261,7 +265,7 @@ impl Machine {
         let name = match self.slot_state(slot) {
             SlotState::Absent => return,
             SlotState::Arriving(import) => import.id,
-            SlotState::Frozen { log_index } => log_index,
+            SlotState::Frozen { frozen_at_index } => frozen_at_index,
             SlotState::Served => self.freeze(slot),
         };
         self.drop_slot(slot, name).expect("it has that name");
@@ -276,22 +280,23 @@ impl Machine {
     }
 
     /// Returns how many keys of dropped slots are still in memory, including those that a snapshot or an export refers to.
-    pub fn unreclaimed_keys(&self) -> usize {
-        self.tables_unless_suspended().map_or(0, SlotTables::unreclaimed_keys)
+    pub fn unfreed_key_count(&self) -> usize {
+        self.tables_unless_suspended().map_or(0, SlotTables::unfreed_key_count)
     }
 
-    /// Converts a log time to the slot's own time by adding its clock offset.
-    fn slot_time(&self, slot: Slot, log_time: WallTime) -> WallTime {
+    /// Converts the group's log time to the clock by which the slot's keys expire, which a migration may have offset.
+    fn add_slot_clock_offset(&self, slot: Slot, log_time: WallTime) -> WallTime {
         let offset = self.tables().offsets().get(slot).saturating_mul(1_000);
         WallTime(log_time.0.saturating_add_signed(offset))
     }
 
     /// Advances an importing slot's time to at least a chunk's timestamp, so that expired keys stay expired.
-    fn advance_slot_time(&mut self, &PieceHeader { slot, sequence, slot_time, .. }: &PieceHeader) {
+    fn advance_imported_slot_clock(&mut self, header: &SlotChunkHeader) {
+        let SlotChunkHeader { slot, sequence, slot_time, .. } = *header;
         if !self.rules().has_slot_times() || is_planted(PlantedBug::SlotSetsClock) {
             return self.advance_clock(slot_time);
         }
-        let offset = ClockOffsets::estimate_offset(slot_time.0 / 1_000, self.clock().0 / 1_000);
+        let offset = SlotClockOffsets::estimate_offset(slot_time.0 / 1_000, self.clock().0 / 1_000);
         let known = if sequence == 0 { offset } else { self.tables().offsets().get(slot) };
         self.tables_mut().set_clock_offset(slot, offset.max(known));
     }
@@ -316,30 +321,27 @@ impl Machine {
     /// Fails unless a chunk is the next one that the import expects.
     fn check_chunk_order(
         &self,
-        header: &PieceHeader,
+        header: &SlotChunkHeader,
         import: &ImportProgress,
     ) -> Result<(), SlotError> {
-        let PieceHeader { slot, sequence: number, old_hash, new_hash, is_final, .. } = *header;
+        let SlotChunkHeader { slot, sequence: number, hash_before, hash_after, is_final, .. } =
+            *header;
         if number > import.next {
-            return Err(SlotError::TooEarly { slot, expected: import.next, found: number });
+            return Err(SlotError::ChunkOutOfOrder { slot, expected: import.next, found: number });
         }
-        if import.round_done {
-            return self.check_content_hash(slot, old_hash);
+        if import.is_round_done {
+            return self.check_content_hash(slot, hash_before);
         }
-        if (new_hash, is_final) == (import.hash, import.is_final) {
-            Ok(())
-        } else {
-            Err(SlotError::WrongTransferRound { slot, number })
-        }
+        let is_same_round = (hash_after, is_final) == (import.hash, import.is_final);
+        if is_same_round { Ok(()) } else { Err(SlotError::WrongTransferRound { slot, number }) }
     }
 
     fn check_content_hash(&self, slot: Slot, expected: u64) -> Result<(), SlotError> {
         let found = self.tables().slot_content_hash(slot);
-        if found == expected {
-            Ok(())
-        } else {
-            Err(SlotError::WrongContent { slot, expected, found })
+        if found != expected {
+            return Err(SlotError::WrongContent { slot, expected, found });
         }
+        Ok(())
     }
 
     fn set_slot_state(&mut self, slot: Slot, state: SlotState) {

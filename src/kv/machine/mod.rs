@@ -19,34 +19,35 @@ use sunstar_base::{
 use sunstar_store::encoding::content_hash;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::slots::{
-    AccessKind, HasTables, LogContext, Ownership, PREFETCH_BATCH, SlotState, SlotTables,
-    prefetch_calls, prefetch_keys,
+    AccessKind, HasSlotTables, LogEntryContext, Ownership, PREFETCH_BATCH, SlotState, SlotTables,
+    prefetch_keys, prefetch_keys_of_calls,
 };
 use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Unfinished;
 
-use self::summary::{MachineSummary, PendingEffects, SizeCounts};
-use crate::api::command::{Position, SessionError, Status, WrongSlot, locate_call_key};
+use self::summary::{DatasetSizeStats, MachineSummary, PendingNotifications};
+use crate::api::command::{Position, SessionError, Status, WrongSlot, guess_key_slot_and_hash};
 use crate::api::limits::Limits;
 use crate::api::memory_budget::{EntryMemoryLimits, MemoryBudget, RequiredMemory, SizeLimit};
 use crate::calls::keyspace::GroupLogPosition;
-use crate::commands::cross::traces::collect_txn_traces;
+use crate::commands::cross::traces::describe_unfinished_txns;
 use crate::commands::entry;
 use crate::locks::conflicts::is_unlocked;
 use crate::locks::invariants;
 use crate::locks::queue::WantedLocks;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
-use crate::state::metadata::Metadata;
+use crate::state::metadata::HostMetadata;
 use crate::state::session::{SessionSummary, Sessions};
 use crate::state::waiters::{Waiter, waiter_record_name};
 use crate::state::{State, transactions};
 
-/// The limit on expired keys removed at the start of each log entry. After cluster version 1, commands remove more.
+/// The most expired keys that are removed before a log entry's commands run. From cluster version 2 on, the commands
+/// themselves remove further expired keys.
 const EXPIRED_KEYS_PER_ENTRY: usize = 512;
 
-/// The low bits of a session ID, which number the sessions opened by one log entry.
-const ORDINAL_BITS: u32 = 16;
+/// The number of low bits in a session ID that tell apart the sessions opened by the same log entry.
+const SESSION_ID_COUNTER_BITS: u32 = 16;
 
 /// The deterministic state machine of one group's replica.
 ///
@@ -55,7 +56,7 @@ const ORDINAL_BITS: u32 = 16;
 /// [`Batch::apply`](crate::Batch::apply) or [`Batch::apply_atomic`](crate::Batch::apply_atomic),
 /// [`set_host_metadata`](Self::set_host_metadata), or for slot migration [`create_slot`](Self::create_slot),
 /// [`begin_import`](Self::begin_import), [`import_chunk`](Self::import_chunk),
-/// [`restart_import`](Self::restart_import), [`serve_slot`](Self::serve_slot), [`freeze_slot`](Self::freeze_slot),
+/// [`restart_import`](Self::restart_import), [`serve_imported_slot`](Self::serve_imported_slot), [`freeze_slot`](Self::freeze_slot),
 /// [`unfreeze_slot`](Self::unfreeze_slot), [`drop_slot`](Self::drop_slot). Between event-loop turns, independently of the log:
 /// [`free_dropped_keys`](Self::free_dropped_keys), and, to learn which keys change,
 /// [`track_key_changes`](Self::track_key_changes), [`take_key_changes`](Self::take_key_changes) and
@@ -66,15 +67,15 @@ pub struct Machine {
     group: GroupId,
     /// The index, term and time of the last log entry begun.
     applied: AppliedEntry,
-    /// The last fully applied log entry, which precedes `applied`, and the state hash after it.
+    /// The log entry before the current one (`applied`), and the hash of the state after that earlier entry.
     last_completed_entry: (AppliedEntry, u64),
-    /// The keys and sessions. `None` while a suspended task owns them; a cached summary exists exactly during that time.
+    /// The keys and sessions. `None` while a suspended long command has taken them; only then is `cached_summary` set.
     dataset: Option<Box<Dataset>>,
-    summary: Option<MachineSummary>,
-    pending_effects: PendingEffects,
+    cached_summary: Option<MachineSummary>,
+    pending_notifications: PendingNotifications,
     limits: Limits,
     /// Opaque replicated bytes that belong to the state machine's host.
-    metadata: Metadata,
+    metadata: HostMetadata,
     memory_limits: EntryMemoryLimits,
 }
 
@@ -84,7 +85,7 @@ struct Dataset {
     state: State,
 }
 
-const SUSPENDED_PANIC: &str =
+const CALL_SUSPENDED_PANIC_TEXT: &str =
     "nothing reads or changes a state while one of its calls is suspended";
 
 impl Machine {
@@ -95,11 +96,11 @@ impl Machine {
         Self::with_version(ClusterVersion::NEWEST, group, served)
     }
 
-    /// Like [`Self::new`], with the rules of `version`.
-    pub fn with_version(version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
-        let applied = AppliedEntry { version, ..AppliedEntry::default() };
+    /// Like [`Self::new`], with the rules of `cluster_version`.
+    pub fn with_version(cluster_version: ClusterVersion, group: GroupId, served: &SlotSet) -> Self {
+        let applied = AppliedEntry { cluster_version, ..AppliedEntry::default() };
         let state = State::new(served);
-        Self::from_parts(group, applied, Sessions::default(), state, Metadata::default())
+        Self::from_parts(group, applied, Sessions::default(), state, HostMetadata::default())
     }
 
     pub(crate) fn from_parts(
@@ -107,7 +108,7 @@ impl Machine {
         applied: AppliedEntry,
         sessions: Sessions,
         mut state: State,
-        metadata: Metadata,
+        metadata: HostMetadata,
     ) -> Self {
         state.tables.set_log_context(applied.log_context(group));
         state.tables.record_bulk_removal();
@@ -116,8 +117,8 @@ impl Machine {
             applied,
             last_completed_entry: (AppliedEntry::default(), 0),
             dataset: Some(Box::new(Dataset { sessions, state })),
-            summary: None,
-            pending_effects: PendingEffects::default(),
+            cached_summary: None,
+            pending_notifications: PendingNotifications::default(),
             limits: Limits::default(),
             metadata,
             memory_limits: EntryMemoryLimits::default(),
@@ -127,7 +128,7 @@ impl Machine {
     /// Returns the tables and sessions, so that the caller can free them incrementally.
     pub(crate) fn into_parts(self) -> (SlotTables, Sessions) {
         let Dataset { sessions, state: State { tables, .. } } =
-            *self.dataset.expect(SUSPENDED_PANIC);
+            *self.dataset.expect(CALL_SUSPENDED_PANIC_TEXT);
         (tables, sessions)
     }
 
@@ -159,28 +160,28 @@ impl Machine {
         assert!(index > applied.index, "entry {index} begun after {}", applied.index);
         assert!(term >= applied.term, "entry of term {term} begun after {}", applied.term);
         let timestamp = timestamp.max(applied.timestamp);
-        let clock = timestamp.max(applied.clock);
+        let expiry_clock = timestamp.max(applied.expiry_clock);
         self.last_completed_entry = (applied, self.state_hash());
-        self.applied = AppliedEntry { index, term, timestamp, clock, ..applied };
+        self.applied = AppliedEntry { index, term, timestamp, expiry_clock, ..applied };
         (self.memory_limits.size_limit, self.memory_limits.data_limit) =
             (SizeLimit::UNLIMITED, None);
-        self.tables().protect_written_keys();
+        self.tables().protect_writes_from_eviction();
         self.state_mut().wakeups.clear();
         self.state_mut().paused_wait_queues.clear();
         self.state_mut().over_limit_scripts.clear();
-        self.expire_read_buffers(clock);
+        self.expire_read_buffers(expiry_clock);
         self.update_log_context();
     }
 
     /// Returns the cluster version under which the next log entry is applied.
-    pub const fn version(&self) -> ClusterVersion {
-        self.applied.version
+    pub const fn cluster_version(&self) -> ClusterVersion {
+        self.applied.cluster_version
     }
 
     /// Returns the cluster version's rules under which the next log entry is applied.
     #[inline]
     pub const fn rules(&self) -> Rules {
-        self.applied.version.rules()
+        self.applied.cluster_version.rules()
     }
 
     /// Raises the cluster version to at least `version` for the following log entries.
@@ -189,14 +190,14 @@ impl Machine {
     /// If this program does not know the version.
     pub fn raise_cluster_version(&mut self, version: ClusterVersion) {
         assert!(version <= ClusterVersion::NEWEST, "raised to version {version}");
-        self.applied.version = self.applied.version.max(version);
+        self.applied.cluster_version = self.applied.cluster_version.max(version);
         // Update the tables now, because reads may run before the next log entry.
         self.update_log_context();
     }
 
-    /// Returns the offset from log time to wall-clock time, in microseconds.
+    /// Returns the microseconds to add to a log entry's timestamp to get wall-clock time.
     pub const fn wall_clock_offset(&self) -> i64 {
-        self.applied.wall_offset
+        self.applied.wall_clock_offset_us
     }
 
     /// Sets the offset from log time to wall-clock time, in microseconds. Existing expiries are in log time and do not
@@ -204,7 +205,7 @@ impl Machine {
     pub fn set_wall_clock_offset(&mut self, offset: i64) -> bool {
         let is_known = self.rules().has_dates();
         if is_known {
-            self.applied.wall_offset = offset;
+            self.applied.wall_clock_offset_us = offset;
             self.update_log_context();
         }
         is_known
@@ -213,12 +214,12 @@ impl Machine {
     /// Returns the time by which keys expire: the latest log timestamp. In cluster version 1, importing a slot may
     /// advance it to the source group's time; later versions keep a clock offset per slot (`clock_offsets`).
     pub const fn clock(&self) -> WallTime {
-        self.applied.clock
+        self.applied.expiry_clock
     }
 
     /// Advances the clock to at least `time`, the time of another group from which a slot arrives.
     pub(crate) fn advance_clock(&mut self, time: WallTime) {
-        self.applied.clock = self.applied.clock.max(time);
+        self.applied.expiry_clock = self.applied.expiry_clock.max(time);
         self.update_log_context();
     }
 
@@ -232,7 +233,8 @@ impl Machine {
         if self.is_suspended() {
             return;
         }
-        let context = LogContext { now_ms: now.0 / 1_000, ..self.applied.log_context(self.group) };
+        let context =
+            LogEntryContext { now_ms: now.0 / 1_000, ..self.applied.log_context(self.group) };
         self.tables_mut().set_log_context(context);
         self.tables_mut().remove_expired(EXPIRED_KEYS_PER_ENTRY);
         self.update_log_context();
@@ -271,9 +273,9 @@ impl Machine {
         ordinal: u32,
     ) -> Result<SessionId, SessionError> {
         let owner = owner.filter(|_| self.rules().has_session_owners());
-        assert!(ordinal >> ORDINAL_BITS == 0, "ordinal {ordinal} in entry {}", self.applied.index);
-        let id = SessionId(self.applied.index.0 << ORDINAL_BITS | u64::from(ordinal));
-        let timestamp = self.applied.timestamp;
+        let AppliedEntry { index, timestamp, .. } = self.applied;
+        assert!(ordinal >> SESSION_ID_COUNTER_BITS == 0, "ordinal {ordinal} in entry {index}");
+        let id = SessionId(index.0 << SESSION_ID_COUNTER_BITS | u64::from(ordinal));
         self.dataset_mut().sessions.open(id, owner, timestamp)?;
         Ok(id)
     }
@@ -288,40 +290,41 @@ impl Machine {
         let (tables, name) = (self.tables_mut(), waiter_record_name(id));
         if let Some(waiter) = Waiter::find(tables, slot, &name).filter(|_| tables.owns(slot)) {
             let record = Waiter { lease_end: 0, ..waiter }.encode();
-            tables.live_cursor(slot, Name::of_record(&name)).put_keep_ttl(&record);
+            tables.live_key_cursor(slot, Name::of_internal_record(&name)).put_keep_ttl(&record);
         }
     }
 
     /// Sets the memory limit for the rest of the current log entry. Has no effect before cluster version 4.
-    pub const fn set_limit(&mut self, size_limit: SizeLimit) {
+    pub const fn set_size_limit(&mut self, size_limit: SizeLimit) {
         if self.rules().has_allowances() {
             self.memory_limits.size_limit = size_limit;
         }
     }
 
-    /// Renews pipeline locks in the current log entry. A deferred command is rolled back, so it cannot renew its own lock.
+    /// Extends the leases of the key locks that pipelines hold, as part of the current log entry. A postponed command
+    /// cannot do that itself, because all its effects are rolled back.
     pub fn renew_pipeline_locks(&mut self) {
         crate::locks::leases::renew_pipeline_locks(self.tables_mut());
     }
 
-    /// Sets the memory limits of reads until the next log entry: `bytes` of temporary memory beyond what any command
-    /// may use, and a reply of up to the state's size plus `reply_bytes`.
+    /// Limits the memory of reads until the next log entry. A read may use `bytes` of temporary memory on top of the
+    /// amount that every command gets. Its reply may be as large as the group's data plus `reply_bytes`.
     pub fn set_read_memory_limit(&mut self, bytes: u64, reply_bytes: u64) {
         let State { tables, read_memory_budget, read_reply_bytes_max, .. } = self.state_mut();
-        let size_limit =
-            SizeLimit { bytes_max: tables.memory().saturating_add(bytes), is_hard: true };
+        let size_limit = SizeLimit::hard(tables.memory().saturating_add(bytes));
         *read_memory_budget = MemoryBudget::new(size_limit, &Limits::STANDARD, tables.memory(), 0);
         *read_reply_bytes_max = tables.memory().saturating_add(reply_bytes);
     }
 
-    /// Divides the memory in which reads may unpack stream entries evenly among the node's `groups` non-empty groups.
-    pub fn divide_read_memory(&mut self, groups: usize) {
-        self.state_mut().reads_sharing_budget = groups.max(1);
+    /// Gives this group 1/`groups` of the node's memory for unpacking stream entries during reads. `groups` is the
+    /// number of non-empty groups on the node.
+    pub fn split_read_budget_by_groups(&mut self, groups: usize) {
+        self.state_mut().groups_sharing_read_memory = groups.max(1);
     }
 
     /// Takes the largest memory requirement of the commands deferred or rejected for memory since the last call.
     pub const fn take_required_memory(&mut self) -> Option<RequiredMemory> {
-        self.memory_limits.largest_memory_need.take()
+        self.memory_limits.required_memory.take()
     }
 
     /// Replaces the host's opaque replicated metadata, and hashes all of it.
@@ -329,7 +332,7 @@ impl Machine {
     /// # Panics
     /// If the metadata's size exceeds [`ANNEX_MAX`](sunstar_base::limits::ANNEX_MAX): a bug of the caller's.
     pub fn set_host_metadata(&mut self, metadata: Bytes) {
-        self.metadata = Metadata::new(metadata);
+        self.metadata = HostMetadata::new(metadata);
     }
 
     /// Returns the host's opaque replicated metadata, which is initially empty.
@@ -354,9 +357,8 @@ impl Machine {
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the key's slot.
     pub fn get(&self, key: &[u8]) -> Result<Option<&[u8]>, WrongSlot> {
-        Ok(self
-            .get_at_location(Location::of_key(key), key)?
-            .and_then(|entry| entry.text()?.as_short()))
+        let entry = self.get_at_location(Location::of_key(key), key)?;
+        Ok(entry.and_then(|entry| entry.as_string()?.as_short()))
     }
 
     fn get_at_location(&self, at: Location, key: &[u8]) -> Result<Option<&Entry>, WrongSlot> {
@@ -366,15 +368,15 @@ impl Machine {
             || is_planted(PlantedBug::FrozenRead) && frozen()
             || is_planted(PlantedBug::HeldSlotRead) && self.tables().owns(at.slot);
         let value = || {
-            self.tables().touch(at, Name::of_key(key));
-            self.tables().live_entry_at(at, Name::of_key(key))
+            self.tables().touch(at, Name::of_user_key(key));
+            self.tables().live_entry_at(at, Name::of_user_key(key))
         };
         if read { Ok(value()) } else { Err(WrongSlot) }
     }
 
     /// Reads `keys` and passes each result to `on_result`, in order. The errors are `NotFound`, `WrongType`, `WrongSlot`,
     /// and `ValueTooLarge` for a long string, which only a Redis call can read.
-    pub fn get_all<'k>(
+    pub fn read_keys<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
         mut on_result: impl FnMut(Result<&[u8], Status>),
@@ -391,7 +393,7 @@ impl Machine {
             for (key, at) in next[..count].iter().zip(&located) {
                 on_result(match self.get_at_location(*at, key) {
                     Ok(Some(entry)) => entry
-                        .text()
+                        .as_string()
                         .ok_or(Status::WrongType)
                         .and_then(|text| text.as_short().ok_or(Status::ValueTooLarge)),
                     Ok(None) => Err(Status::NotFound),
@@ -405,14 +407,18 @@ impl Machine {
     }
 
     /// Prefetches the keys of the first few calls into the CPU cache. Returns the number of calls covered.
-    pub fn prefetch_calls<'c>(&self, calls: impl Iterator<Item = (Slot, &'c [u8])>) -> usize {
+    pub fn prefetch_keys_of_calls<'c>(
+        &self,
+        calls: impl Iterator<Item = (Slot, &'c [u8])>,
+    ) -> usize {
         let (mut located, mut next) =
             ([Location::default(); PREFETCH_BATCH], [&[][..]; PREFETCH_BATCH]);
-        let places = located.iter_mut().zip(&mut next).zip(calls);
-        let count = places
-            .map(|((at, next), (slot, call))| (*at, *next) = (locate_call_key(slot, call), call))
-            .count();
-        prefetch_calls(self.tables(), &located[..count], AccessKind::Read, &|at| next[at]);
+        let mut count = 0;
+        for (slot, call) in calls.take(PREFETCH_BATCH) {
+            (located[count], next[count]) = (guess_key_slot_and_hash(slot, call), call);
+            count += 1;
+        }
+        prefetch_keys_of_calls(self.tables(), &located[..count], AccessKind::Read, &|at| next[at]);
         count
     }
 
@@ -421,26 +427,26 @@ impl Machine {
     ///
     /// # Errors
     /// [`WrongSlot`] if the group does not serve the slot.
-    pub fn call(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
+    pub fn run_read(&self, slot: Slot, call: &[u8]) -> Result<(Status, Vec<u8>), WrongSlot> {
         let (status, reply) = self.execute_read(None, slot, call);
         if status == Status::WrongSlot { Err(WrongSlot) } else { Ok((status, reply)) }
     }
 
-    /// Like [`Self::call`], but an `owner` enables chunked replies, and `WrongSlot` is returned as a status. If its
-    /// cause is a lock, the bytes list the locks to wait for.
+    /// Executes a read like [`Self::run_read`], but returns `WrongSlot` as a status, with the locks to wait for if a key is
+    /// locked. If the client identifies itself as `owner`, it may fetch a large reply in chunks.
     #[doc(hidden)]
     pub fn execute_read(&self, owner: Option<Owner>, slot: Slot, call: &[u8]) -> (Status, Vec<u8>) {
         if !self.tables().owns(slot) {
             return (Status::WrongSlot, Vec::new());
         }
-        let log_position = Position { index: self.applied.index, position: 0 };
+        let log_position = Position { index: self.applied.index, within_entry: 0 };
         let origin = GroupLogPosition { group: self.group, log_position };
         entry::execute_read(self.state(), slot, owner, call, origin, &self.limits)
     }
 
-    /// Encodes the locks that a client must wait for after [`Self::get_all`] found `key` locked.
+    /// Encodes the locks that a client must wait for after [`Self::read_keys`] found `key` locked.
     #[doc(hidden)]
-    pub fn locks_for_get(&self, key: &[u8]) -> Vec<u8> {
+    pub fn encode_locks_blocking_get(&self, key: &[u8]) -> Vec<u8> {
         let tables = self.tables();
         if !tables.owns(Slot::of_key(key)) {
             return Vec::new();
@@ -457,9 +463,8 @@ impl Machine {
     /// Encodes the unfinished transactions, so that they can be reconciled after a loss of quorum (`txn::traces`).
     #[doc(hidden)]
     pub fn encode_unfinished_txns(&self) -> Vec<u8> {
-        sunstar_txn::traces::encode(
-            self.tables_unless_suspended().into_iter().flat_map(collect_txn_traces),
-        )
+        let tables = self.tables_unless_suspended();
+        sunstar_txn::traces::encode(tables.into_iter().flat_map(describe_unfinished_txns))
     }
 
     /// Whether a transaction on the whole keyspace has locked a range of slots here.
@@ -484,12 +489,12 @@ impl Machine {
 
     #[inline]
     const fn dataset(&self) -> &Dataset {
-        self.dataset.as_ref().expect(SUSPENDED_PANIC)
+        self.dataset.as_ref().expect(CALL_SUSPENDED_PANIC_TEXT)
     }
 
     #[inline]
     const fn dataset_mut(&mut self) -> &mut Dataset {
-        self.dataset.as_mut().expect(SUSPENDED_PANIC)
+        self.dataset.as_mut().expect(CALL_SUSPENDED_PANIC_TEXT)
     }
 
     #[inline]
@@ -516,7 +521,7 @@ impl Machine {
         &self.dataset().sessions
     }
 
-    pub(crate) const fn metadata(&self) -> &Metadata {
+    pub(crate) const fn metadata(&self) -> &HostMetadata {
         &self.metadata
     }
 
@@ -524,27 +529,29 @@ impl Machine {
         self.applied
     }
 
-    /// Returns the tables, unless the machine is suspended.
+    /// Returns the tables of keys, or `None` while a suspended long-running command holds them.
     pub(crate) fn tables_unless_suspended(&self) -> Option<&SlotTables> {
         self.dataset.as_ref().map(|content| &content.state.tables)
     }
 
     /// Returns each slot's ownership state. Commands never change it, so it is available while one is suspended.
     pub(crate) fn slot_ownership(&self) -> &Ownership {
-        self.summary.as_ref().map_or_else(|| self.tables().ownership(), |it| &it.ownership)
+        self.cached_summary
+            .as_ref()
+            .map_or_else(|| self.tables().ownership(), |it| &it.slot_ownership)
     }
 
     #[inline]
-    fn size_counts(&self) -> SizeCounts {
-        if let Some(summary) = &self.summary {
-            return summary.counts;
+    fn size_stats(&self) -> DatasetSizeStats {
+        if let Some(summary) = &self.cached_summary {
+            return summary.size_stats;
         }
         let Dataset { sessions, state: State { tables, .. } } = self.dataset();
-        SizeCounts {
-            key_count: tables.entry_count() - tables.record_count(),
+        DatasetSizeStats {
+            key_count: tables.entry_count() - tables.internal_count(),
             expiring_keys: tables.expiring_keys(),
-            internal_records: tables.record_count() - tables.transient_record_count(),
-            bytes: tables.memory() + sessions.bytes() + self.host_metadata().len() as u64,
+            internal_records: tables.internal_count() - tables.transient_record_count(),
+            bytes: tables.memory() + sessions.memory_bytes() + self.host_metadata().len() as u64,
             session_count: sessions.len(),
         }
     }
@@ -552,15 +559,16 @@ impl Machine {
     /// Returns how many keys are in memory, including those of frozen and arriving slots, and expired ones that are not
     /// removed yet.
     pub fn key_count(&self) -> u64 {
-        self.size_counts().key_count
+        self.size_stats().key_count
     }
 
     /// Returns how many of [`Self::key_count`] have an expiry.
     pub fn expiring_key_count(&self) -> u64 {
-        self.size_counts().expiring_keys
+        self.size_stats().expiring_keys
     }
 
-    /// Adds the keys, and the expiring keys, of databases 1 and up to `totals`; none while the machine is suspended.
+    /// Adds each database's key and TTL counts to `totals`, except for database 0. Adds nothing while a long-running
+    /// command is suspended.
     pub fn add_database_sizes(&self, totals: &mut [(u64, u64); DATABASES as usize]) {
         if let Some(tables) = self.tables_unless_suspended() {
             tables.add_database_sizes(totals);
@@ -573,20 +581,20 @@ impl Machine {
     }
 
     /// Returns how many records of `ONCE` replies there are: one for each session and slot.
-    pub fn once_record_count(&self) -> u64 {
-        self.size_counts().internal_records
+    pub fn exactly_once_record_count(&self) -> u64 {
+        self.size_stats().internal_records
     }
 
     /// Returns the approximate memory use of keys, values and sessions (each with a fixed overhead) and of the
     /// metadata. The result is the same on every replica.
     #[inline]
     pub fn bytes(&self) -> u64 {
-        self.size_counts().bytes
+        self.size_stats().bytes
     }
 
     /// Returns how many sessions are open.
     pub fn session_count(&self) -> usize {
-        self.size_counts().session_count
+        self.size_stats().session_count
     }
 
     /// Returns the open sessions, by id.
@@ -602,7 +610,8 @@ impl Machine {
     /// Returns a hash of the slots, keys, values, sessions, cached results, metadata and last applied entry. It is
     /// equal on replicas that have applied the same entries, and is maintained incrementally.
     pub fn state_hash(&self) -> u64 {
-        self.state_hash_with(|Dataset { sessions, state: State { tables, script_sources, .. } }| {
+        self.state_hash_from_parts(|Dataset { sessions, state }| {
+            let State { tables, script_sources, .. } = state;
             let slots = [tables.ownership().hash(), tables.offsets().hash(), script_sources.hash()];
             ([tables.content_hash(), sessions.content_hash(), self.metadata.hash()], slots)
         })
@@ -611,13 +620,11 @@ impl Machine {
     /// Recomputes the state hash from all content. It differs from [`Self::state_hash`] only after memory corruption or
     /// a bug. A suspended machine returns the cached hash.
     pub fn recomputed_state_hash(&self) -> u64 {
-        self.state_hash_with(|Dataset { sessions, state: State { tables, script_sources, .. } }| {
-            let (ownership, offsets) = (tables.ownership(), tables.offsets());
-            let slots = [
-                ownership.recomputed_hash(),
-                offsets.recomputed_hash(),
-                script_sources.recomputed_hash(),
-            ];
+        self.state_hash_from_parts(|Dataset { sessions, state }| {
+            let State { tables, script_sources, .. } = state;
+            let ownership = tables.ownership().recomputed_hash();
+            let offsets = tables.offsets().recomputed_hash();
+            let slots = [ownership, offsets, script_sources.recomputed_hash()];
             let (keys, sessions) =
                 (tables.recomputed_content_hash(), sessions.recomputed_content_hash());
             ([keys, sessions, self.metadata.recomputed_hash()], slots)
@@ -626,24 +633,32 @@ impl Machine {
 
     /// Computes the state hash. `parts` returns the hashes of the keys, sessions and metadata, then those of the slot
     /// states, clock offsets and script sources.
-    fn state_hash_with(&self, parts: impl FnOnce(&Dataset) -> ([u64; 3], [u64; 3])) -> u64 {
-        if let Some(summary) = &self.summary {
+    fn state_hash_from_parts(&self, parts: impl FnOnce(&Dataset) -> ([u64; 3], [u64; 3])) -> u64 {
+        if let Some(summary) = &self.cached_summary {
             return summary.state_hash;
         }
         let ([keys, sessions, metadata], slots) = parts(self.dataset());
         let parts = [keys, sessions, slots.into_iter().fold(0, u64::wrapping_add), metadata];
-        let AppliedEntry { index, term, timestamp, clock, version, wall_offset } = self.applied;
-        let header = [u64::from(self.group.0), index.0, term.0, timestamp.0, clock.0];
+        let AppliedEntry {
+            index,
+            term,
+            timestamp,
+            expiry_clock,
+            cluster_version,
+            wall_clock_offset_us,
+        } = self.applied;
+        let header = [u64::from(self.group.0), index.0, term.0, timestamp.0, expiry_clock.0];
         let counts = [self.tables().entry_count(), self.session_count() as u64];
         let mut seed = content_hash::of_words(content_hash::of_words(0, &header), &counts);
         if self.rules().stores_cluster_version() {
-            seed = content_hash::of_words(seed, &[version.0.into(), wall_offset.cast_unsigned()]);
+            let words = [cluster_version.0.into(), wall_clock_offset_us.cast_unsigned()];
+            seed = content_hash::of_words(seed, &words);
         }
         content_hash::of_words(seed, &parts)
     }
 }
 
-impl HasTables for Machine {
+impl HasSlotTables for Machine {
     fn slot_tables(&self) -> &SlotTables {
         self.tables()
     }

@@ -1,12 +1,12 @@
-//! Data that a replica buffers between reads: long replies, and scratch copies for gateways' trial runs. Neither is
-//! replicated, and a suspended machine has neither.
+//! Data that a replica keeps between reads: long replies, and temporary copies of keys for transactions that run at a
+//! gateway. Neither is replicated, or accessible while a long command has the machine suspended.
 
 use sunstar_base::WallTime;
 
 use super::Machine;
 
 impl Machine {
-    /// Returns whether the replica buffers any long reply, or temporary key copies for a gateway's trial run.
+    /// Returns whether data is kept for follow-up reads: a long reply, or key copies for a cross-group transaction.
     #[doc(hidden)]
     #[inline]
     pub fn has_read_buffers(&self) -> bool {
@@ -16,13 +16,13 @@ impl Machine {
         })
     }
 
-    /// Estimates the extra memory used by the temporary key copies kept for gateways' trial runs.
+    /// Estimates the memory used by temporary copies of keys, on which gateways try out cross-group transactions.
     #[doc(hidden)]
-    pub fn trial_run_copy_bytes(&self) -> u64 {
+    pub fn scratch_copy_bytes(&self) -> u64 {
         self.dataset.as_ref().map_or(0, |it| it.state.scratch_copies.borrow().bytes())
     }
 
-    /// Frees the buffered long replies and trial runs' key copies that have expired by the log time `now`.
+    /// Frees the data buffered between reads (long replies, temporary key copies) that has expired by `now`.
     #[doc(hidden)]
     #[inline]
     pub fn expire_read_buffers(&mut self, now: WallTime) {

@@ -45,7 +45,7 @@ fn machine_matches_the_reference_model() {
             let output = apply_entry(&mut machine, &entry);
             assert_eq!(output, model.apply(&entry), "seed {seed}: {entry:?}");
             if let Output::Answers(answers) = output {
-                seen.extend(answers.iter().map(|answer| (answer.status, answer.duplicate)));
+                seen.extend(answers.iter().map(|answer| (answer.status, answer.is_duplicate)));
             }
             assert_eq!(machine.slot_counts(), model.slot_counts(), "seed {seed}: {entry:?}");
             assert_eq!(machine.key_count(), model.keys.len() as u64, "seed {seed}: {entry:?}");
@@ -62,7 +62,7 @@ fn machine_matches_the_reference_model() {
             assert_eq!(machine.get(&key), expected.ok_or(WrongSlot), "seed {seed}: {entry:?}");
         }
     }
-    // Seven statuses occur both for a first execution and for a duplicate. `ValueTooLarge` has its own test.
+    // Expect seven statuses twice each: from a first execution and from a retry. `ValueTooLarge` has its own test.
     let never_executed = [Status::Forgotten, Status::WindowExceeded, Status::UnknownCommand];
     assert_eq!(seen.len(), 7 * 2 + never_executed.len(), "{seen:?}");
     assert!(never_executed.iter().all(|&status| seen.contains(&(status, false))), "{seen:?}");
@@ -156,7 +156,7 @@ fn batched_commands_match_commands_applied_singly() {
         (0..60).map(|number| format!("{{tag{}}}{number}", number % 3)).collect();
     let mut sequence = 0;
     for index in 1..200 {
-        let first = Position { index: Index(index), position: 0 };
+        let first = Position { index: Index(index), within_entry: 0 };
         let count = random.usize(..50);
         let commands = std::iter::repeat_with(|| {
             sequence += 1;
@@ -176,7 +176,8 @@ fn batched_commands_match_commands_applied_singly() {
             let lowest_awaited = Sequence(sequence.saturating_sub(50).max(1));
             machine.begin_batch(session, lowest_awaited).expect("open")
         });
-        let one = |(position, command)| alone.apply(Position { position, ..first }, command);
+        let one =
+            |(within_entry, command)| alone.apply(Position { within_entry, ..first }, command);
         let expected: Vec<_> = (0..).zip(commands.iter().copied()).map(one).collect();
         let mut answers = Vec::new();
         together.apply_all(first, commands.iter().copied(), |_, answer| answers.push(answer));
@@ -184,7 +185,7 @@ fn batched_commands_match_commands_applied_singly() {
         let [alone, together] = &machines;
         assert_eq!(together.state_hash(), alone.state_hash(), "entry {index}");
         let mut values = keys.iter().map(|key| alone.get(key.as_bytes()));
-        together.get_all(keys.iter().map(String::as_bytes), |value| {
+        together.read_keys(keys.iter().map(String::as_bytes), |value| {
             let alone = values.next().unwrap().map_err(|_| Status::WrongSlot);
             assert_eq!(value, alone.and_then(|found| found.ok_or(Status::NotFound)));
         });
@@ -200,8 +201,8 @@ fn a_command_for_another_groups_slot_is_refused_for_good() {
     let mut batch = machine.begin_batch(session, Sequence(1)).expect("open");
     let operation = Operation::Put { key, value: b"v" };
     let [first, again] = [0, 1].map(|position| batch.apply_op(position, 1, operation));
-    assert_eq!((first.status, first.duplicate), (Status::WrongSlot, false));
-    assert_eq!(again, Answer { duplicate: true, ..first });
+    assert_eq!((first.status, first.is_duplicate), (Status::WrongSlot, false));
+    assert_eq!(again, Answer { is_duplicate: true, ..first });
     assert_eq!(machine.served_slot_count(), owned_slots().len());
 }
 

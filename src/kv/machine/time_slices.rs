@@ -12,11 +12,11 @@
 //! states of slots from before the work began. Whatever else is asked of it then is a bug of the host's, and panics.
 
 use sunstar_meter as meter;
-use sunstar_meter::{Progress, Task};
+use sunstar_meter::{Task, TimeSliceResult};
 use sunstar_store::effects::KeyChangeLog;
 
 use super::Machine;
-use super::summary::{MachineSummary, PendingEffects};
+use super::summary::{MachineSummary, PendingNotifications};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
 
@@ -24,7 +24,7 @@ use crate::state::applied::AppliedEntry;
 pub struct SuspendedTask<T>(Task<(Machine, T)>);
 
 /// The outcome of running a state machine task for one time slice: its result, or the task to resume later.
-pub type TaskProgress<T> = Progress<T, SuspendedTask<T>>;
+pub type TaskProgress<T> = TimeSliceResult<T, SuspendedTask<T>>;
 
 impl Machine {
     /// Begins a time slice: commands are suspended after [`Limits::time_slice_work`](crate::Limits::time_slice_work) instructions.
@@ -42,13 +42,13 @@ impl Machine {
     /// Returns the metered instructions executed on this thread so far. Only differences are meaningful.
     #[inline]
     pub fn work_done() -> u64 {
-        meter::total_work_used()
+        meter::thread_total_work()
     }
 
     /// Returns whether a suspended task currently owns this machine's keys and sessions.
     #[inline]
     pub const fn is_suspended(&self) -> bool {
-        self.summary.is_some()
+        self.cached_summary.is_some()
     }
 
     /// Runs `apply` on the current log entry as a suspendable task. While suspended, the entry does not count as applied.
@@ -57,7 +57,7 @@ impl Machine {
         apply: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
         let (applied, state_hash) = self.last_completed_entry;
-        self.start_task(applied, state_hash, apply)
+        self.start_suspendable_task(applied, state_hash, apply)
     }
 
     /// Runs `read` between log entries as a suspendable task. While it is suspended, no entry can begin.
@@ -65,26 +65,28 @@ impl Machine {
         &mut self,
         read: impl FnOnce(&Self) -> T + 'static,
     ) -> TaskProgress<T> {
-        self.start_task(self.applied, self.state_hash(), |machine| read(machine))
+        self.start_suspendable_task(self.applied, self.state_hash(), |machine| read(machine))
     }
 
-    fn start_task<T: 'static>(
+    fn start_suspendable_task<T: 'static>(
         &mut self,
         applied: AppliedEntry,
         state_hash: u64,
         work: impl FnOnce(&mut Self) -> T + 'static,
     ) -> TaskProgress<T> {
-        let (ownership, counts) = (self.tables().snapshot_ownership(), self.size_counts());
+        let (slot_ownership, size_stats) = (self.tables().snapshot_ownership(), self.size_stats());
         let data_size = self.data_size();
         let mut dataset = self.dataset.take();
         let tables = &mut dataset.as_deref_mut().expect("its counts were read").state.tables;
-        tables.events_mut().move_events(&mut self.pending_effects.events);
+        tables.events_mut().drain_events_into(&mut self.pending_notifications.events);
         let changes = tables.key_changes_mut().into_iter().flat_map(KeyChangeLog::take);
-        self.pending_effects.key_changes.extend(changes);
-        let (metadata, pending_effects) = (self.metadata.clone(), PendingEffects::default());
-        let mut worker = Self { dataset, metadata, pending_effects, summary: None, ..*self };
-        (self.applied, self.summary) =
-            (applied, Some(MachineSummary { ownership, counts, data_size, state_hash }));
+        self.pending_notifications.key_changes.extend(changes);
+        let (metadata, pending_notifications) =
+            (self.metadata.clone(), PendingNotifications::default());
+        let mut worker =
+            Self { dataset, metadata, pending_notifications, cached_summary: None, ..*self };
+        (self.applied, self.cached_summary) =
+            (applied, Some(MachineSummary { slot_ownership, size_stats, data_size, state_hash }));
         let progress = Task::start(move || {
             let result = work(&mut worker);
             (worker, result)
@@ -94,19 +96,20 @@ impl Machine {
 
     fn handle_task_progress<T>(
         &mut self,
-        progress: Progress<(Self, T), Task<(Self, T)>>,
+        progress: TimeSliceResult<(Self, T), Task<(Self, T)>>,
     ) -> TaskProgress<T> {
         match progress {
-            Progress::Done((worker, result)) => {
-                self.take_state_from_task(worker);
-                Progress::Done(result)
+            TimeSliceResult::Done((worker, result)) => {
+                self.take_dataset_from_worker(worker);
+                TimeSliceResult::Done(result)
             }
-            Progress::Suspended(task) => Progress::Suspended(SuspendedTask(task)),
+            TimeSliceResult::Suspended(task) => TimeSliceResult::Suspended(SuspendedTask(task)),
         }
     }
 
-    fn take_state_from_task(&mut self, worker: Self) {
-        assert!(self.summary.take().is_some(), "{}: the work is another machine's", self.group);
+    fn take_dataset_from_worker(&mut self, worker: Self) {
+        let was_suspended = self.cached_summary.take().is_some();
+        assert!(was_suspended, "{}: the work is another machine's", self.group);
         (self.dataset, self.applied, self.memory_limits) =
             (worker.dataset, worker.applied, worker.memory_limits);
     }
@@ -119,12 +122,12 @@ impl<T> SuspendedTask<T> {
     }
 
     /// Returns the instructions that the suspended call has taken so far.
-    pub const fn call_work_used(&self) -> u64 {
-        self.0.call_work_used()
+    pub const fn instructions_used(&self) -> u64 {
+        self.0.instructions_used()
     }
 
     /// Cancels the task as soon as possible. Afterwards `machine` may only be freed.
     pub fn abandon(self, machine: &mut Machine) {
-        machine.take_state_from_task(self.0.cancel().0);
+        machine.take_dataset_from_worker(self.0.cancel().0);
     }
 }

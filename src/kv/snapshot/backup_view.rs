@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_store::slots::{PAGE_SLOTS, Pages, RetainedMemory};
+use sunstar_store::slots::{PAGE_SLOTS, Pages, SnapshotRetainedMemory};
 use sunstar_store::table::Table;
-use sunstar_store::transfer::{SlotExport, SlotPieces};
+use sunstar_store::transfer::{SlotChunkProducer, SlotExport};
 
 use super::garbage_queue::GarbageQueue;
 use crate::machine::Machine;
@@ -14,32 +14,33 @@ use crate::machine::Machine;
 pub struct BackupView {
     applied_index: Index,
     slot_pages: Pages,
-    overwritten_sizes: RetainedMemory,
+    overwritten_sizes: SnapshotRetainedMemory,
 }
 
 impl Machine {
     /// Returns a copy-on-write view of all slots, in constant time.
     pub fn backup_view(&self) -> BackupView {
         let (applied_index, slot_pages) = (self.applied().0, self.tables().snapshot_pages());
-        BackupView { applied_index, slot_pages, overwritten_sizes: RetainedMemory::default() }
+        let overwritten_sizes = SnapshotRetainedMemory::default();
+        BackupView { applied_index, slot_pages, overwritten_sizes }
     }
 
     /// Moves all keys to the garbage queue before this state is replaced. The machine must not be used afterwards.
-    pub fn discard_keys(&mut self, garbage: &mut GarbageQueue) {
-        // The copy-on-write view keeps the tables alive, so clearing them frees nothing synchronously.
+    pub fn discard_all_keys(&mut self, garbage: &mut GarbageQueue) {
+        // Take a view that shares the tables first, so that `garbage` frees their memory later instead of `clear` now.
         let view = self.backup_view();
         Slot::all().for_each(|slot| self.tables_mut().clear(slot));
         garbage.add_backup_view(view);
     }
 
-    /// Returns the wrapping sum of the content hashes of all slots, moving ones included.
+    /// Returns the wrapping sum of the content hashes of all slots, including those being migrated.
     pub const fn content_hash(&self) -> u64 {
         self.tables().content_hash()
     }
 
-    /// Returns the offset from the slot's time, in which its expiries are stored, to wall-clock time, in milliseconds.
-    pub fn wall_clock_offset_ms(&self, slot: Slot) -> i64 {
-        self.tables().wall_offset_ms(slot)
+    /// Returns the milliseconds to add to an expiry time stored in `slot` to convert it to wall-clock time.
+    pub fn log_to_wall_ms(&self, slot: Slot) -> i64 {
+        self.tables().log_to_wall_ms(slot)
     }
 }
 
@@ -49,28 +50,28 @@ impl BackupView {
         self.applied_index
     }
 
-    /// Returns the index of the copy-on-write page of slots that contains `slot`, below
-    /// [`SNAPSHOT_PAGE_COUNT`](crate::SNAPSHOT_PAGE_COUNT).
-    pub const fn page_of_slot(slot: Slot) -> usize {
+    /// Slots are grouped into pages for copy-on-write. Returns the index of the page that contains `slot`, which is
+    /// below [`SNAPSHOT_PAGE_COUNT`](crate::SNAPSHOT_PAGE_COUNT).
+    pub const fn page_index_of_slot(slot: Slot) -> usize {
         slot.position() / PAGE_SLOTS
     }
 
     /// Measures how much of `pages` the live `machine` has overwritten since the view was taken.
-    pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
+    pub fn measure_overwritten_bytes(&mut self, machine: &Machine, pages: Range<usize>) {
         self.overwritten_sizes.measure_pages(&self.slot_pages, machine.tables(), pages);
     }
 
-    /// Returns the measured bytes that only this view keeps alive.
+    /// Returns the bytes of old data that this view keeps in memory after they were overwritten, as last measured.
     pub const fn overwritten_bytes(&self) -> u64 {
         self.overwritten_sizes.bytes()
     }
 
-    /// Frees about `bytes` of the backup's copy-on-write `pages` that the live state has since overwritten, and returns
-    /// the bytes freed. The slots in those pages then read as empty.
+    /// Frees about `bytes` by dropping those `pages` of slots that later writes have copied, so that only the backup
+    /// holds the old data. Returns the bytes freed. The backup then sees those slots as empty.
     pub fn release(&mut self, pages: Range<usize>, bytes: u64, garbage: &mut GarbageQueue) -> u64 {
         let mut freed = 0;
         for page in pages {
-            let cost = self.overwritten_sizes.page_bytes(page);
+            let cost = self.overwritten_sizes.retained_bytes_in_page(page);
             if freed < bytes && cost > 0 {
                 freed += cost;
                 self.overwritten_sizes.set(page, 0);
@@ -82,11 +83,11 @@ impl BackupView {
 
     /// Returns the content hash of a slot; 0 if it is empty.
     pub fn content_hash(&self, slot: Slot) -> u64 {
-        self.table(slot).map_or(0, |table| table.totals().content_hash)
+        self.table_of_slot(slot).map_or(0, |table| table.totals().content_hash)
     }
 
     /// Returns the chunks of a slot's content: the changes since `earlier`, or everything.
-    pub fn slot_chunks(&self, slot: Slot, earlier: Option<&Self>) -> SlotPieces {
+    pub fn slot_chunks(&self, slot: Slot, earlier: Option<&Self>) -> SlotChunkProducer {
         match earlier {
             Some(earlier) => self.export(slot).changes_since(&earlier.export(slot), Index::ZERO, 0),
             None => self.export(slot).all_chunks(Index::ZERO),
@@ -94,10 +95,10 @@ impl BackupView {
     }
 
     fn export(&self, slot: Slot) -> SlotExport {
-        SlotExport::for_backup(slot, self.table(slot))
+        SlotExport::for_backup(slot, self.table_of_slot(slot))
     }
 
-    fn table(&self, slot: Slot) -> Option<&Table> {
+    fn table_of_slot(&self, slot: Slot) -> Option<&Table> {
         self.slot_pages[slot.position() / PAGE_SLOTS].as_ref()?.table(slot.position() % PAGE_SLOTS)
     }
 }
@@ -136,7 +137,7 @@ mod tests {
 
         /// Returns the memory that only `view` keeps alive, as a percentage of the state's size.
         fn overwritten_percent(&self, view: &mut BackupView) -> u64 {
-            view.measure_overwritten(&self.0, 0..SNAPSHOT_PAGE_COUNT);
+            view.measure_overwritten_bytes(&self.0, 0..SNAPSHOT_PAGE_COUNT);
             view.overwritten_bytes() * 100 / self.0.bytes()
         }
     }
@@ -158,7 +159,7 @@ mod tests {
         (0..36).for_each(|n| writer.call(&[b"SET", &key(n), &[7; 10_000]]));
         let mut view = writer.0.backup_view();
         let mut values = |writer: &TestWriter| {
-            view.measure_overwritten(&writer.0, 0..SNAPSHOT_PAGE_COUNT);
+            view.measure_overwritten_bytes(&writer.0, 0..SNAPSHOT_PAGE_COUNT);
             view.overwritten_bytes() / 10_000
         };
         writer.call(&[b"SET", &key(10), &[8; 10_000]]);

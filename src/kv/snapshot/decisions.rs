@@ -9,10 +9,12 @@ use std::collections::BTreeMap;
 use sunstar_base::{Rules, Slot};
 use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::{Lock, LockKind};
-use sunstar_store::slots::LogContext;
-use sunstar_store::table::records::{DECISION_PREFIX, KEY_LOCK_PREFIX, PREPARE, decision_name};
+use sunstar_store::slots::LogEntryContext;
+use sunstar_store::table::records::{
+    KEY_LOCK_PREFIX, PREPARE_RECORD, TXN_DECISION_PREFIX, txn_decision_record_name,
+};
 use sunstar_store::table::{Entry, Name};
-use sunstar_store::transfer::{EntryChange, Piece, SlotContent};
+use sunstar_store::transfer::{EntryChange, SlotChunk, SlotContent};
 use sunstar_txn::Transaction;
 use sunstar_txn::encoding::slots_of;
 
@@ -32,7 +34,7 @@ use crate::state::transactions::transaction_of;
 pub struct CommitDecisions {
     /// For each committed transaction, by its decision record's name: the slots that must apply their prepared writes.
     slots_by_txn: BTreeMap<Vec<u8>, Vec<Slot>>,
-    /// The prepare records with writes for several slots, keyed by the slot that stores them and by record name.
+    /// The prepared transactions that write to several slots, by the slot that stores each record and by its name.
     multi_slot_prepares: BTreeMap<Slot, BTreeMap<Vec<u8>, MultiSlotPrepare>>,
 }
 
@@ -40,21 +42,21 @@ pub struct CommitDecisions {
 struct MultiSlotPrepare {
     /// The slots that the prepare record covers besides its own, in ascending order.
     slots: Vec<Slot>,
-    /// The prepare record's value, as the encoded chunks found in the backup.
+    /// The transaction's stored two-phase commit prepare, still split into the chunks read from the backup.
     encoded_chunks: Vec<(ValueFormat, Vec<u8>)>,
 }
 
 impl CommitDecisions {
     /// Collects the commit decisions in a backup's next chunk. Ignores a malformed chunk, which fails when applied.
-    pub fn scan_chunk(&mut self, chunk: &[u8]) {
+    pub fn collect_from_backup_chunk(&mut self, chunk: &[u8]) {
         let is_decision =
-            |name: Name<'_>| name.is_internal && name.key.first() == Some(&DECISION_PREFIX);
-        let Ok(chunk) = Piece::parse(chunk) else { return };
+            |name: Name<'_>| name.is_internal && name.key.first() == Some(&TXN_DECISION_PREFIX);
+        let Ok(chunk) = SlotChunk::parse(chunk) else { return };
         let slot = chunk.header.slot;
-        if (chunk.header.sequence, chunk.header.old_hash) == (0, 0) {
+        if (chunk.header.sequence, chunk.header.hash_before) == (0, 0) {
             self.multi_slot_prepares.remove(&slot);
         }
-        for change in chunk.changes() {
+        for change in chunk.entry_changes() {
             match change {
                 EntryChange::Put { name, value, .. } if is_decision(name) => {
                     let slots = value.get(Transaction::BYTES..).and_then(slots_of);
@@ -93,26 +95,25 @@ impl CommitDecisions {
             || self.prepares_in_other_slots(records.slot()).next().is_some()
     }
 
-    /// Returns the transactions that have committed, and are still prepared in the slot.
+    /// Returns the transactions that have committed, but whose prepared writes this slot has not applied yet.
     fn committed_txns(&self, content: &SlotContent) -> Vec<Transaction> {
         let slot = content.slot();
         let is_prepared = |it: &&Entry| {
-            it.is_record()
-                && (it.key() == [PREPARE]
+            it.is_internal_record()
+                && (it.key() == [PREPARE_RECORD]
                     || it.key().starts_with(&[KEY_LOCK_PREFIX, LockKind::Prepared as u8]))
         };
-        let holders = content.table().entries().filter(is_prepared).filter_map(transaction_of);
+        let holders = content.key_table().entries().filter(is_prepared).filter_map(transaction_of);
         holders.filter(|it| self.has_committed(it, slot)).collect()
     }
 
     /// Returns whether the transaction has a commit decision that includes `slot`.
     fn has_committed(&self, transaction: &Transaction, slot: Slot) -> bool {
-        self.slots_by_txn
-            .get(&decision_name(transaction.nonce)[..])
-            .is_some_and(|it| it.contains(&slot))
+        let name = txn_decision_record_name(transaction.nonce);
+        self.slots_by_txn.get(&name[..]).is_some_and(|it| it.contains(&slot))
     }
 
-    /// Returns the committed prepare records stored in other slots that may have writes for `slot`.
+    /// Returns the prepared writes of committed transactions that may affect `slot` but are stored in another slot.
     fn prepares_in_other_slots(&self, slot: Slot) -> impl Iterator<Item = PrepareRecord> {
         let by_slot = self.multi_slot_prepares.iter();
         let all =
@@ -120,10 +121,9 @@ impl CommitDecisions {
         all.filter(move |(_, it)| it.slots.binary_search(&slot).is_ok())
             .filter(|_| !is_planted(PlantedBug::BackupFinishesKeepersOnly))
             .filter_map(|(record_slot, it)| {
-                let record = Entry::from_parts(
-                    it.encoded_chunks.iter().map(|(form, part)| (*form, &part[..])),
-                );
-                let prepared = PrepareRecord::decode(&record.text()?.bytes(), None)?;
+                let chunks = it.encoded_chunks.iter().map(|(form, part)| (*form, &part[..]));
+                let record = Entry::from_parts(chunks);
+                let prepared = PrepareRecord::decode(&record.as_string()?.bytes(), None)?;
                 self.has_committed(&prepared.transaction, record_slot).then_some(prepared)
             })
     }
@@ -135,9 +135,10 @@ impl CommitDecisions {
             return;
         }
         let mut state = State::new(&[slot].into_iter().collect());
-        state.tables.set_log_context(LogContext { rules: Rules::NEWEST, ..LogContext::default() });
-        for entry in content.table().entries() {
-            state.tables.raw_cursor(slot, entry.name()).put_copy(entry, 0, entry.expiry());
+        let log_context = LogEntryContext { rules: Rules::NEWEST, ..LogEntryContext::default() };
+        state.tables.set_log_context(log_context);
+        for entry in content.key_table().entries() {
+            state.tables.raw_cursor(slot, entry.name()).copy_value_from(entry, 0, entry.expiry());
         }
         let (limits, budget) = (&Limits::STANDARD, MemoryBudget::UNLIMITED);
         let bounds = CallContext { log_origin: GroupLogPosition::default(), limits, budget };

@@ -5,7 +5,7 @@
 //!
 //! Pages that a snapshot still refers to stay until that snapshot is written or is itself discarded.
 
-use sunstar_store::slots::Reclaimer;
+use sunstar_store::slots::TableFreeQueue;
 
 use super::restore::Restorer;
 use super::writer::Snapshot;
@@ -15,7 +15,7 @@ use crate::state::session::SessionList;
 /// Discarded tables and sessions that are waiting to be freed.
 #[derive(Default)]
 pub struct GarbageQueue {
-    pub(super) reclaimer: Reclaimer,
+    pub(super) reclaimer: TableFreeQueue,
     /// The sessions to free. Each counts as one key towards the limit on keys freed at a time.
     sessions: SessionList,
 }
@@ -36,13 +36,13 @@ impl GarbageQueue {
 
     /// Queues a snapshot's pages and sessions to be freed, unless something else still refers to them.
     pub fn add_snapshot(&mut self, snapshot: Snapshot) {
-        self.reclaimer.add_pages(snapshot.pages);
+        self.reclaimer.add_pages(snapshot.table_pages);
         self.sessions.extend(snapshot.sessions);
     }
 
     /// Frees about `keys_max` keys, or all there are. Returns whether more can be freed now. Keys of dropped slots may stay
     /// for a while, if something else refers to them.
-    pub fn free(&mut self, keys_max: usize) -> bool {
+    pub fn free_some_keys(&mut self, keys_max: usize) -> bool {
         let kept = self.sessions.len().saturating_sub(keys_max);
         let left = keys_max - (self.sessions.len() - kept);
         self.sessions.truncate(kept);
@@ -86,7 +86,7 @@ mod tests {
         let mut steps = 0;
         loop {
             let before = garbage.key_count();
-            let more = garbage.free(keys_max);
+            let more = garbage.free_some_keys(keys_max);
             // Keys are freed in blocks of eight, so a step may exceed its limit by that many.
             let after = garbage.key_count();
             assert!(before - after <= keys_max + 8, "{before} to {after}");
@@ -114,7 +114,7 @@ mod tests {
         let mut snapshot = machine.snapshot();
         snapshot.next_chunk(1_000).expect("there is more");
         garbage.add_machine(machine);
-        assert!(!garbage.free(1_000), "nothing is its own");
+        assert!(!garbage.free_some_keys(1_000), "nothing is its own");
         assert!(garbage.is_empty());
         garbage.add_snapshot(snapshot);
         assert!(garbage.key_count() > 4_000, "{} keys left", garbage.key_count());
@@ -130,7 +130,7 @@ mod tests {
             let chunk = snapshot.next_chunk(10_000).expect("there is more");
             restore.read_chunk(&chunk).expect("as written");
         }
-        assert!(restore.bytes() > 100_000);
+        assert!(restore.restored_bytes() > 100_000);
         let mut garbage = GarbageQueue::default();
         garbage.add_partial_restore(restore);
         assert!(garbage.key_count() > 1_000);

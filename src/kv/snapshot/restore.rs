@@ -15,7 +15,7 @@ use crate::api::command::Status;
 use crate::machine::Machine;
 use crate::state::State;
 use crate::state::applied::AppliedEntry;
-use crate::state::metadata::{CHUNK_BYTES, Metadata};
+use crate::state::metadata::{CHUNK_BYTES, HostMetadata};
 use crate::state::session::{CachedResult, SequenceState, Session, Sessions};
 use crate::state::sources::script_sha1;
 
@@ -87,7 +87,7 @@ pub enum RestoreError {
     /// The restored state's hash differs from the recorded one.
     #[error("the snapshot's state has hash {found:016x}, and its end says {expected:016x}")]
     BadHash {
-        /// The hash in the end record.
+        /// The state hash stored in the snapshot's final record.
         expected: u64,
         /// The hash of the restored state.
         found: u64,
@@ -113,7 +113,7 @@ pub struct Restorer {
     pub(super) sessions: Sessions,
     pub(super) state: State,
     /// The end of the most recent range of served slots. Ranges must ascend.
-    last_served_slot: Option<Slot>,
+    last_served_range_end: Option<Slot>,
     /// The last frozen or importing slot read. A snapshot must list those in ascending order, after all served slots.
     migrating_slot: Option<Slot>,
     /// The slot whose entries are being read. Slots must ascend, and no session may follow.
@@ -133,7 +133,7 @@ impl Restorer {
             metadata: Vec::new(),
             sessions: Sessions::default(),
             state: State::new(&SlotSet::new()),
-            last_served_slot: None,
+            last_served_range_end: None,
             migrating_slot: None,
             current_slot: None,
             last_result_sequence: None,
@@ -155,8 +155,8 @@ impl Restorer {
     }
 
     /// Bytes of what was restored so far, as [`Machine::bytes`] counts them.
-    pub fn bytes(&self) -> u64 {
-        self.state.tables.memory() + self.sessions.bytes()
+    pub fn restored_bytes(&self) -> u64 {
+        self.state.tables.memory() + self.sessions.memory_bytes()
     }
 
     /// Returns the restored machine, after all chunks have been read.
@@ -167,7 +167,7 @@ impl Restorer {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         let applied = self.last_applied.ok_or(RestoreError::Incomplete)?;
         let expected = self.expected_hash.ok_or(RestoreError::Incomplete)?;
-        let metadata = Metadata::new(Bytes::copy_of(&self.metadata));
+        let metadata = HostMetadata::new(Bytes::copy_of(&self.metadata));
         let machine = Machine::from_parts(self.group, applied, self.sessions, self.state, metadata);
         let found = machine.state_hash();
         if found == expected { Ok(machine) } else { Err(RestoreError::BadHash { expected, found }) }
@@ -180,23 +180,20 @@ impl Restorer {
         let offsets = sessions && self.sessions.len() == 0;
         let states =
             offsets && self.state.tables.offsets().next_slot_with_offset(Slot::default()).is_none();
-        let rules = self.last_applied.map(|it| it.version.rules()).unwrap_or_default();
+        let rules = self.last_applied.map(|it| it.cluster_version.rules()).unwrap_or_default();
+        let has_slot_states = self.last_served_range_end.or(self.migrating_slot).is_some();
         match kind {
             kind::HEADER_RECORD if self.last_applied.is_none() => self.read_header(reader),
-            kind::METADATA_RECORD
-                if states && self.last_served_slot.or(self.migrating_slot).is_none() =>
-            {
-                self.read_metadata(reader)
-            }
+            kind::METADATA_RECORD if states && !has_slot_states => self.read_metadata(reader),
             kind::SERVED_SLOTS if states && self.migrating_slot.is_none() => {
                 self.read_served_range(reader)
             }
             kind::FROZEN_SLOT | kind::IMPORTING_SLOT if states => {
-                self.read_moving_slot(kind, reader)
+                self.read_migrating_slot(kind, reader)
             }
             kind::CLOCK_OFFSET if offsets => self.read_clock_offset(reader),
             kind::SESSION_RECORD if sessions => self.read_session(kind, reader),
-            kind::OWNED_SESSION if sessions && rules.has_session_owners() => {
+            kind::SESSION_WITH_OWNER if sessions && rules.has_session_owners() => {
                 self.read_session(kind, reader)
             }
             kind::CACHED_RESULT if sessions && self.sessions.len() > 0 => {
@@ -211,7 +208,9 @@ impl Restorer {
                 self.read_script_source(reader)
             }
             kind::END_RECORD if is_in_body => self.read_end(reader),
-            kind::HEADER_RECORD..=kind::OWNED_SESSION => Err(RestoreError::MisplacedRecord(kind)),
+            kind::HEADER_RECORD..=kind::SESSION_WITH_OWNER => {
+                Err(RestoreError::MisplacedRecord(kind))
+            }
             _ => Err(RestoreError::UnknownRecord(kind)),
         }
     }
@@ -226,21 +225,29 @@ impl Restorer {
             return Err(RestoreError::WrongGroup { expected: self.group, found });
         }
         let (index, term) = (Index(reader.u64()?), Term(reader.u64()?));
-        let (timestamp, clock) = (WallTime(reader.u64()?), WallTime(reader.u64()?));
-        let version = match format {
+        let (timestamp, expiry_clock) = (WallTime(reader.u64()?), WallTime(reader.u64()?));
+        let cluster_version = match format {
             CLUSTER_V1_FORMAT => ClusterVersion::FIRST,
             _ => ClusterVersion(u8::from_le_bytes(reader.take_array()?)),
         };
-        if !(ClusterVersion::FIRST..=ClusterVersion::NEWEST).contains(&version) {
-            return Err(RestoreError::UnsupportedVersion(version));
+        if !(ClusterVersion::FIRST..=ClusterVersion::NEWEST).contains(&cluster_version) {
+            return Err(RestoreError::UnsupportedVersion(cluster_version));
         }
-        let wall_offset = if format == CLUSTER_V1_FORMAT { 0 } else { reader.u64()?.cast_signed() };
-        self.last_applied =
-            Some(AppliedEntry { index, term, timestamp, clock, version, wall_offset });
+        let wall_clock_offset_us =
+            if format == CLUSTER_V1_FORMAT { 0 } else { reader.u64()?.cast_signed() };
+        let applied = AppliedEntry {
+            index,
+            term,
+            timestamp,
+            expiry_clock,
+            cluster_version,
+            wall_clock_offset_us,
+        };
+        self.last_applied = Some(applied);
         Ok(())
     }
 
-    /// Reads a chunk of the host's metadata. All but the last must be full, since all replicas write identical records.
+    /// Reads a chunk of the host's metadata. Only the last may be short, because every replica splits it the same way.
     fn read_metadata(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let (at, bytes) = (self.metadata.len(), u32::from_le_bytes(reader.take_array()?) as usize);
         let part = reader.take(bytes)?;
@@ -264,38 +271,42 @@ impl Restorer {
         let first = u16::from_le_bytes(reader.take_array()?);
         let last = u16::from_le_bytes(reader.take_array()?);
         // Slot ranges must be maximal: the writer would have merged adjacent ones.
-        let is_above = self.last_served_slot.is_none_or(|served| first > served.number() + 1);
+        let is_above = self.last_served_range_end.is_none_or(|served| first > served.number() + 1);
         let last_slot = Slot::new(last).filter(|_| is_above && first <= last);
-        self.last_served_slot = Some(last_slot.ok_or(RestoreError::BadSlot(first))?);
+        self.last_served_range_end = Some(last_slot.ok_or(RestoreError::BadSlot(first))?);
         for slot in (first..=last).filter_map(Slot::new) {
             self.state.tables.ownership_mut().set(slot, SlotState::Served);
         }
         Ok(())
     }
 
-    fn read_moving_slot(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn read_migrating_slot(
+        &mut self,
+        kind: u8,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), RestoreError> {
         let number = u16::from_le_bytes(reader.take_array()?);
         let bad = RestoreError::BadSlot(number);
         let slot = Slot::new(number).ok_or(bad)?;
-        let log_index = Index(reader.u64()?);
+        let frozen_at_index = Index(reader.u64()?);
         let state = if kind == kind::FROZEN_SLOT {
-            SlotState::Frozen { log_index }
+            SlotState::Frozen { frozen_at_index }
         } else {
             let (next, hash) = (reader.u64()?, reader.u64()?);
             let flags = u8::from_le_bytes(reader.take_array()?);
             // The next chunk number must not be `u64::MAX`, because incrementing it would overflow.
-            if flags & !(flag::FINAL_IMPORT_ROUND | flag::IMPORT_ROUND_COMPLETE) != 0
-                || next == u64::MAX
-            {
+            let known_flags = flag::FINAL_IMPORT_ROUND | flag::IMPORT_ROUND_COMPLETE;
+            if flags & !known_flags != 0 || next == u64::MAX {
                 return Err(bad);
             }
-            let (is_final, round_done) =
+            let (is_final, is_round_done) =
                 (flags & flag::FINAL_IMPORT_ROUND != 0, flags & flag::IMPORT_ROUND_COMPLETE != 0);
-            SlotState::Arriving(ImportProgress { id: log_index, next, hash, is_final, round_done })
+            let id = frozen_at_index;
+            SlotState::Arriving(ImportProgress { id, next, hash, is_final, is_round_done })
         };
         let applied = self.last_applied.map_or(Index(0), |applied| applied.index);
-        if Some(slot) <= self.migrating_slot || self.state.tables.owns(slot) || log_index > applied
-        {
+        let is_out_of_order = Some(slot) <= self.migrating_slot;
+        if is_out_of_order || self.state.tables.owns(slot) || frozen_at_index > applied {
             return Err(bad);
         }
         self.migrating_slot = Some(slot);
@@ -322,7 +333,7 @@ impl Restorer {
         if lowest < Sequence(1) {
             return Err(RestoreError::BadSession(id));
         }
-        let owner = if kind == kind::OWNED_SESSION {
+        let owner = if kind == kind::SESSION_WITH_OWNER {
             let words = [reader.u64()?, reader.u64()?, reader.u64()?];
             Some(SessionOwner::from_words(words).ok_or(RestoreError::BadSession(id))?)
         } else {
@@ -337,19 +348,19 @@ impl Restorer {
         let sequence = Sequence(reader.u64()?);
         let number = i64::from_le_bytes(reader.take_array()?);
         let index = Index(reader.u64()?);
-        let position = u32::from_le_bytes(reader.take_array()?);
+        let within_entry = u32::from_le_bytes(reader.take_array()?);
         let status = Status::from_code(u8::from_le_bytes(reader.take_array()?));
         let session = self.sessions.highest_id().expect("checked by `read_record`");
         let bad = RestoreError::BadResult { session, sequence };
         let (session, sums) = self.sessions.newest_mut().expect("checked by `read_record`");
         // Results must have ascending sequence numbers within the session's window.
         let above = sequence.0.checked_sub(session.lowest_sequence().0)
-            >= Some(session.window_len() as u64);
+            >= Some(session.result_window_len() as u64);
         if !above || !matches!(session.look_up(sequence), SequenceState::New) {
             return Err(bad);
         }
         let status = status.ok_or(bad)?;
-        sums.cache_result(session, sequence, CachedResult { number, index, position, status });
+        sums.cache_result(session, sequence, CachedResult { number, index, within_entry, status });
         self.last_result_sequence = Some(sequence);
         Ok(())
     }
@@ -383,7 +394,7 @@ impl Restorer {
         let version = reader.u64()?;
         let expires = flags & flag::HAS_EXPIRY != 0;
         let expiry = if expires { reader.u64()? } else { 0 };
-        let name = Name::read(flags, reader.take(key_length as usize)?);
+        let name = Name::decode(flags, reader.take(key_length as usize)?);
         let name = name.ok_or(RestoreError::BadKey(slot))?;
         let value = reader.take(value_length as usize)?;
         let is_valid = version < KEY_VERSION_END

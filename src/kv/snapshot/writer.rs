@@ -9,18 +9,18 @@ use std::rc::Rc;
 use sunstar_base::call::push_argument;
 use sunstar_base::limits::KEY_MAX;
 use sunstar_base::{GroupId, Index, Slot, Term, WallTime};
-use sunstar_store::collection::{DiffCursor, ValueFormat};
-use sunstar_store::indexes::{ClockOffsets, hash_of_offset};
+use sunstar_store::collection::{ValueDiffCursor, ValueFormat};
+use sunstar_store::indexes::{SlotClockOffsets, hash_slot_clock_offset};
 use sunstar_store::slots::{
-    ImportProgress, Ownership, PAGE_COUNT, PAGE_SLOTS, Pages, RetainedMemory, SlotPage, SlotState,
-    hash_of_state,
+    ImportProgress, Ownership, PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage, SlotState,
+    SnapshotRetainedMemory, hash_slot_state,
 };
 use sunstar_store::table::{Entry, KeyMeta};
 
 use crate::machine::Machine;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::applied::AppliedEntry;
-use crate::state::metadata::Metadata;
+use crate::state::metadata::HostMetadata;
 use crate::state::session::SessionList;
 use crate::state::sources;
 
@@ -48,10 +48,10 @@ pub(crate) mod kind {
     pub(crate) const CACHED_REPLY: u8 = 11;
     pub(crate) const CLOCK_OFFSET: u8 = 12;
     pub(crate) const SCRIPT_SOURCE: u8 = 13;
-    pub(crate) const OWNED_SESSION: u8 = 14;
+    pub(crate) const SESSION_WITH_OWNER: u8 = 14;
 }
 
-/// The flag bits in the records of importing slots and of keys.
+/// The flag bits of two kinds of snapshot records: those for a slot that is migrating in, and those for a key.
 pub(crate) mod flag {
     pub(crate) const FINAL_IMPORT_ROUND: u8 = 1;
     pub(crate) const IMPORT_ROUND_COMPLETE: u8 = 2;
@@ -63,16 +63,16 @@ pub(crate) mod flag {
 pub struct Snapshot {
     group: GroupId,
     last_applied: AppliedEntry,
-    /// The number of keys in `pages`, which is written to the snapshot's end record.
+    /// The number of keys in `table_pages`, which is written to the snapshot's end record.
     key_count: u64,
     /// The host's metadata, released once written.
-    metadata: Metadata,
-    ownership: Ownership,
-    /// The clock offsets of slots that migrated from other groups.
-    clock_offsets: ClockOffsets,
+    metadata: HostMetadata,
+    slot_ownership: Ownership,
+    /// For each slot that migrated here, how far the clock by which its keys expire differs from this group's log time.
+    slot_clock_offsets: SlotClockOffsets,
     /// The slots' key tables, in copy-on-write pages. Each page is released once it is written to the snapshot.
-    pub(super) pages: Pages,
-    overwritten_sizes: RetainedMemory,
+    pub(super) table_pages: Pages,
+    overwritten_sizes: SnapshotRetainedMemory,
     /// The sessions, released together once written.
     pub(super) sessions: SessionList,
     /// The script sources that have yet to be written to the snapshot.
@@ -87,7 +87,7 @@ pub struct Snapshot {
     written_hash: u64,
     next_record: NextRecord,
     /// How much of the next entry is written, if it is a large collection or a long string.
-    large_value_cursor: DiffCursor,
+    large_value_cursor: ValueDiffCursor,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -104,7 +104,7 @@ enum NextRecord {
     Session(usize),
     /// The cached results of a session: its index, and the starting position in its window.
     CachedResults(usize, usize),
-    /// The next records are a slot's keys: the slot number, and the position in its table at which to continue.
+    /// Next, write the keys of this slot (first field), resuming at this position in its table (second field).
     Slot(usize, usize),
     /// The oldest script source that is not written yet.
     ScriptSource,
@@ -114,8 +114,8 @@ enum NextRecord {
 
 impl Snapshot {
     /// Measures how much of `pages` the live `machine` has overwritten since the snapshot was taken.
-    pub fn measure_overwritten(&mut self, machine: &Machine, pages: Range<usize>) {
-        self.overwritten_sizes.measure_pages(&self.pages, machine.tables(), pages);
+    pub fn measure_overwritten_bytes(&mut self, machine: &Machine, pages: Range<usize>) {
+        self.overwritten_sizes.measure_pages(&self.table_pages, machine.tables(), pages);
     }
 
     /// Returns the measured bytes that only this snapshot keeps alive.
@@ -163,18 +163,24 @@ impl Snapshot {
 
     fn write_header(&self, out: &mut Vec<u8>) -> NextRecord {
         out.push(kind::HEADER_RECORD);
-        let AppliedEntry { index, term, timestamp, clock, version, wall_offset } =
-            self.last_applied;
-        let is_first = !version.rules().stores_cluster_version();
+        let AppliedEntry {
+            index,
+            term,
+            timestamp,
+            expiry_clock,
+            cluster_version,
+            wall_clock_offset_us,
+        } = self.last_applied;
+        let is_first = !cluster_version.rules().stores_cluster_version();
         let format = if is_first { CLUSTER_V1_FORMAT } else { FORMAT_VERSION };
         out.extend_from_slice(&format.to_le_bytes());
         out.extend_from_slice(&self.group.0.to_le_bytes());
-        for word in [index.0, term.0, timestamp.0, clock.0] {
+        for word in [index.0, term.0, timestamp.0, expiry_clock.0] {
             out.extend_from_slice(&word.to_le_bytes());
         }
         if !is_first {
-            out.push(version.0);
-            out.extend_from_slice(&wall_offset.to_le_bytes());
+            out.push(cluster_version.0);
+            out.extend_from_slice(&wall_clock_offset_us.to_le_bytes());
         }
         NextRecord::Metadata(0)
     }
@@ -183,7 +189,7 @@ impl Snapshot {
         let part = self.metadata.snapshot_chunk_at(at);
         if part.is_empty() {
             self.written_hash = self.written_hash.wrapping_add(self.metadata.recomputed_hash());
-            self.metadata = Metadata::default();
+            self.metadata = HostMetadata::default();
             return NextRecord::ServedSlots(Slot::default());
         }
         out.push(kind::METADATA_RECORD);
@@ -192,12 +198,12 @@ impl Snapshot {
     }
 
     fn write_served_slots(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
-        let Some((first, last)) = self.ownership.next_served_range(from) else {
+        let Some((first, last)) = self.slot_ownership.next_served_range(from) else {
             return NextRecord::MigratingSlot(Slot::default());
         };
         for slot in (first.number()..=last.number()).filter_map(Slot::new) {
             self.written_hash =
-                self.written_hash.wrapping_add(hash_of_state(slot, SlotState::Served));
+                self.written_hash.wrapping_add(hash_slot_state(slot, SlotState::Served));
         }
         encode(out, kind::SERVED_SLOTS, &[first.number(), last.number()], &[]);
         Slot::new(last.number() + 1)
@@ -205,19 +211,19 @@ impl Snapshot {
     }
 
     fn write_migrating_slot(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
-        let Some((slot, state)) = self.ownership.migrating_slots_from(from).next() else {
+        let Some((slot, state)) = self.slot_ownership.migrating_slots_from(from).next() else {
             return NextRecord::ClockOffset(Slot::default());
         };
-        self.written_hash = self.written_hash.wrapping_add(hash_of_state(slot, state));
+        self.written_hash = self.written_hash.wrapping_add(hash_slot_state(slot, state));
         match state {
             SlotState::Absent | SlotState::Served => {}
-            SlotState::Frozen { log_index } => {
-                encode(out, kind::FROZEN_SLOT, &[slot.number()], &[log_index.0]);
+            SlotState::Frozen { frozen_at_index } => {
+                encode(out, kind::FROZEN_SLOT, &[slot.number()], &[frozen_at_index.0]);
             }
-            SlotState::Arriving(ImportProgress { id, next, hash, is_final, round_done }) => {
+            SlotState::Arriving(ImportProgress { id, next, hash, is_final, is_round_done }) => {
                 encode(out, kind::IMPORTING_SLOT, &[slot.number()], &[id.0, next, hash]);
                 let flags = (u8::from(is_final) * flag::FINAL_IMPORT_ROUND)
-                    | (u8::from(round_done) * flag::IMPORT_ROUND_COMPLETE);
+                    | (u8::from(is_round_done) * flag::IMPORT_ROUND_COMPLETE);
                 out.push(flags);
             }
         }
@@ -226,10 +232,10 @@ impl Snapshot {
     }
 
     fn write_clock_offset(&mut self, out: &mut Vec<u8>, from: Slot) -> NextRecord {
-        let Some((slot, offset)) = self.clock_offsets.next_slot_with_offset(from) else {
+        let Some((slot, offset)) = self.slot_clock_offsets.next_slot_with_offset(from) else {
             return NextRecord::Session(0);
         };
-        self.written_hash = self.written_hash.wrapping_add(hash_of_offset(slot, offset));
+        self.written_hash = self.written_hash.wrapping_add(hash_slot_clock_offset(slot, offset));
         encode(out, kind::CLOCK_OFFSET, &[slot.number()], &[offset.cast_unsigned()]);
         Slot::new(slot.number() + 1).map_or(NextRecord::Session(0), NextRecord::ClockOffset)
     }
@@ -243,25 +249,22 @@ impl Snapshot {
         let head = [id.0, session.last_use().0, session.lowest_sequence().0];
         match session.owner() {
             Some(owner) => {
-                encode(out, kind::OWNED_SESSION, &[], [head, owner.to_words()].as_flattened());
+                encode(out, kind::SESSION_WITH_OWNER, &[], [head, owner.to_words()].as_flattened());
             }
             None => encode(out, kind::SESSION_RECORD, &[], &head),
         }
-        if is_planted(PlantedBug::SnapshotWithoutResults) {
-            NextRecord::Session(at + 1)
-        } else {
-            NextRecord::CachedResults(at, 0)
-        }
+        let skips_results = is_planted(PlantedBug::SnapshotWithoutResults);
+        if skips_results { NextRecord::Session(at + 1) } else { NextRecord::CachedResults(at, 0) }
     }
 
     fn write_cached_result(&self, out: &mut Vec<u8>, at: usize, from: usize) -> NextRecord {
         let session = &self.sessions[at].1;
-        let Some((position, sequence, result)) = session.first_result_from(from) else {
+        let Some((position, sequence, result)) = session.cached_result_at_or_after(from) else {
             return NextRecord::Session(at + 1);
         };
         let words = [sequence.0, result.number.cast_unsigned(), result.index.0];
         encode(out, kind::CACHED_RESULT, &[], &words);
-        out.extend_from_slice(&result.position.to_le_bytes());
+        out.extend_from_slice(&result.within_entry.to_le_bytes());
         out.push(result.status.code());
         if let Some(reply) = session.reply(sequence) {
             out.push(kind::CACHED_REPLY);
@@ -272,10 +275,10 @@ impl Snapshot {
 
     fn write_slot(&mut self, out: &mut Vec<u8>, slot: usize, from: usize) -> NextRecord {
         let (number, offset) = (slot / PAGE_SLOTS, slot % PAGE_SLOTS);
-        let Some(page) = self.pages.get_mut(number) else { return NextRecord::ScriptSource };
+        let Some(page) = self.table_pages.get_mut(number) else { return NextRecord::ScriptSource };
         match page.as_deref().and_then(|page| page.entry(offset, from)) {
             Some(entry) => {
-                if from == 0 && self.large_value_cursor == DiffCursor::default() {
+                if from == 0 && self.large_value_cursor == ValueDiffCursor::default() {
                     let slot = u16::try_from(slot).expect("a page's slots are below SLOT_COUNT");
                     encode(out, kind::SLOT_RECORD, &[slot], &[]);
                 }
@@ -284,7 +287,7 @@ impl Snapshot {
                 let part_bytes =
                     if key_bytes > KEY_MAX { key_bytes } else { COLLECTION_CHUNK_BYTES };
                 let (form, value, rest) =
-                    entry.encode_part(None, self.large_value_cursor, part_bytes);
+                    entry.encode_next_part(None, self.large_value_cursor, part_bytes);
                 encode_entry(out, entry, form, &value);
                 let hash = entry.name().record_hash(form, &value, entry.meta());
                 self.written_hash = self.written_hash.wrapping_add(hash);
@@ -302,7 +305,7 @@ impl Snapshot {
 
     fn write_script_source(&mut self, out: &mut Vec<u8>) -> NextRecord {
         let Some(source) = self.script_sources.pop_front() else { return NextRecord::End };
-        self.written_hash = self.written_hash.wrapping_add(sources::hash_source(&source));
+        self.written_hash = self.written_hash.wrapping_add(sources::hash_script_source(&source));
         out.push(kind::SCRIPT_SOURCE);
         push_argument(out, &source);
         NextRecord::ScriptSource
@@ -326,8 +329,8 @@ fn encode(out: &mut Vec<u8>, kind: u8, slots: &[u16], words: &[u64]) {
 fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: ValueFormat, value: &[u8]) {
     let (name, KeyMeta { version, expiry }) = (entry.name(), entry.meta());
     let expires = if expiry == 0 { 0 } else { flag::HAS_EXPIRY };
-    out.extend_from_slice(&[kind::KEY_ENTRY, name.flags() | expires | form.flags()]);
-    for length in [name.written_len(), value.len()] {
+    out.extend_from_slice(&[kind::KEY_ENTRY, name.encoding_flags() | expires | form.flags()]);
+    for length in [name.encoded_len(), value.len()] {
         let length = u32::try_from(length).expect("keys and values are far below 4 GiB");
         out.extend_from_slice(&length.to_le_bytes());
     }
@@ -335,7 +338,7 @@ fn encode_entry(out: &mut Vec<u8>, entry: &Entry, form: ValueFormat, value: &[u8
     if expiry != 0 {
         out.extend_from_slice(&expiry.to_le_bytes());
     }
-    name.write(out);
+    name.encode(out);
     out.extend_from_slice(value);
 }
 
@@ -347,19 +350,18 @@ impl Machine {
     pub fn snapshot(&self) -> Snapshot {
         let (tables, sessions, sources) =
             (self.tables(), self.open_sessions(), &self.state().script_sources);
-        let (ownership, clock_offsets) = (tables.ownership().clone(), tables.offsets().clone());
         let hashes = [tables.content_hash(), sessions.content_hash(), self.metadata().hash()];
-        let hashes =
-            hashes.into_iter().chain([ownership.hash(), clock_offsets.hash(), sources.hash()]);
+        let slot_hashes = [tables.ownership().hash(), tables.offsets().hash(), sources.hash()];
+        let hashes = hashes.into_iter().chain(slot_hashes);
         Snapshot {
             group: self.group(),
             last_applied: self.last_applied(),
             key_count: tables.entry_count(),
             metadata: self.metadata().clone(),
-            ownership,
-            clock_offsets,
-            pages: tables.snapshot_pages(),
-            overwritten_sizes: RetainedMemory::default(),
+            slot_ownership: tables.ownership().clone(),
+            slot_clock_offsets: tables.offsets().clone(),
+            table_pages: tables.snapshot_pages(),
+            overwritten_sizes: SnapshotRetainedMemory::default(),
             sessions: sessions.list_for_snapshot(),
             script_sources: sources.all_oldest_first(),
             session_count: sessions.len() as u64,
@@ -367,7 +369,7 @@ impl Machine {
             expected_hash: hashes.fold(0, u64::wrapping_add),
             written_hash: 0,
             next_record: NextRecord::Header,
-            large_value_cursor: DiffCursor::default(),
+            large_value_cursor: ValueDiffCursor::default(),
         }
     }
 }

@@ -10,7 +10,7 @@ use super::reply_parts::ReplyParts;
 /// The time for which a long reply is kept after its last fetch, in milliseconds.
 const REPLY_TTL_MS: u64 = 30_000;
 
-/// The long replies that a replica keeps for one group.
+/// A replica's buffer of oversized read replies, kept until clients have fetched them in chunks.
 #[derive(Default)]
 pub(crate) struct LongReplies(Vec<BufferedReply>);
 
@@ -33,14 +33,10 @@ impl LongReplies {
     ) -> bool {
         self.expire(now_ms);
         let (fetch_token, expires_at_ms) = (handle.token, now_ms + REPLY_TTL_MS);
-        if let Some(buffered) =
-            self.0.iter_mut().find(|buffered| buffered.fetch_token == fetch_token)
-        {
+        if let Some(buffered) = self.0.iter_mut().find(|it| it.fetch_token == fetch_token) {
             (buffered.reader_count, buffered.expires_at_ms) =
                 (buffered.reader_count.saturating_add(1), expires_at_ms);
-        } else if self.0.iter().map(|buffered| buffered.parts.copied_bytes()).sum::<usize>()
-            <= bytes_max
-        {
+        } else if self.0.iter().map(|it| it.parts.copied_bytes()).sum::<usize>() <= bytes_max {
             self.0.push(BufferedReply { fetch_token, parts, reader_count: 1, expires_at_ms });
         } else {
             return false;
@@ -84,7 +80,7 @@ impl LongReplies {
 }
 
 pub(crate) fn reply_handle(owner: Owner, parts: &ReplyParts) -> Handle {
-    let [first, second] = parts.hash().map(u64::to_le_bytes);
+    let [first, second] = parts.content_hash().map(u64::to_le_bytes);
     let token = [owner, first, second].as_flattened().try_into().expect("three words");
     Handle { token, length: parts.len() as u64 }
 }

@@ -17,14 +17,14 @@ pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The host's opaque metadata and its hash.
 #[derive(Clone, Default)]
-pub(crate) struct Metadata {
+pub(crate) struct HostMetadata {
     /// The encoded metadata, whose size `new` checks.
     bytes: Bytes,
     /// The hash of `bytes`; 0 if there are none.
     hash: u64,
 }
 
-impl Metadata {
+impl HostMetadata {
     /// Wraps and hashes the host's metadata.
     ///
     /// # Panics

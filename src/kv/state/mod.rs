@@ -17,7 +17,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use sunstar_base::SlotSet;
-use sunstar_store::slots::{LogContext, Ownership, Savepoint, SlotTables};
+use sunstar_store::slots::{LogEntryContext, Ownership, Savepoint, SlotTables};
 
 use self::long_replies::LongReplies;
 use self::removals::PendingRemovals;
@@ -34,37 +34,38 @@ pub(crate) struct State {
     /// The script sources received in log entries.
     pub(crate) script_sources: ScriptSources,
     /// The script sources that this replica has received in reads.
-    pub(crate) read_script_sources: RefCell<ScriptSources>,
+    pub(crate) scripts_received_in_reads: RefCell<ScriptSources>,
     /// The keyspace hits and misses since the server last collected them.
-    pub(crate) lookups: Cell<LookupCounts>,
+    pub(crate) lookup_counts: Cell<LookupCounts>,
     pub(crate) script_activity: RefCell<ScriptActivity>,
     /// The number of calls that used keys of several slots since the count was last taken. Only for statistics.
     pub(crate) multi_slot_call_count: Cell<u64>,
     /// The wakeup ID and reply of each blocked client that the current log entry has served.
     pub(crate) wakeups: Vec<(u64, Vec<u8>)>,
-    /// The wait queues whose key this log entry reserved for one blocked client. The other clients in them are then
-    /// offered to pop in that client's transaction.
+    /// The queues of blocked clients whose key the current log entry has reserved for one of them. The other clients in
+    /// such a queue are invited to have their pops run in that client's transaction.
     pub(crate) paused_wait_queues: BTreeSet<PausedWaitQueue>,
     /// Hashes of the scripts that have exceeded a limit in the current entry.
     pub(crate) over_limit_scripts: Vec<u64>,
     /// The count of random numbers drawn by reads, so that two reads at the same log index differ.
-    pub(crate) random_draw_count: Cell<u64>,
+    pub(crate) random_numbers_drawn: Cell<u64>,
     pub(crate) read_memory_budget: MemoryBudget,
-    /// The number of reads on this node that may hold decoded stream entries at once, and so share `read_memory_budget`.
-    pub(crate) reads_sharing_budget: usize,
+    /// The number of groups on this node whose reads may hold decoded stream entries, and so share `read_memory_budget`.
+    pub(crate) groups_sharing_read_memory: usize,
     /// The most bytes that a read-only command may copy into its reply.
     pub(crate) read_reply_bytes_max: u64,
     /// The read replies that exceed a frame, buffered until their clients fetch them.
     pub(crate) long_replies: RefCell<LongReplies>,
     /// The scratch copies of keys on which gateways' trial runs execute commands.
     pub(crate) scratch_copies: RefCell<ScratchCopies>,
-    pub(crate) pending_removals: PendingRemovals,
-    /// In a gateway's trial run: the assumed size of the groups' data, and the net bytes that the run's writes have added.
-    pub(crate) remote_size_and_growth: (u64, i64),
+    pub(crate) pending_txn_removals: PendingRemovals,
+    /// Used while the gateway runs a transaction on copies of its keys: the assumed bytes of data in the real groups,
+    /// and the net bytes that the transaction's writes have added.
+    pub(crate) assumed_data_size_and_growth: (u64, i64),
 }
 
 pub(crate) struct CallSavepoint {
-    tables: Savepoint,
+    slot_tables_savepoint: Savepoint,
     wakeup_count: usize,
     over_limit_script_count: usize,
 }
@@ -75,7 +76,7 @@ impl State {
     }
 
     /// Returns an empty state with all slots, for a call to work on copies of keys.
-    pub(crate) fn new_scratch(context: LogContext) -> Self {
+    pub(crate) fn new_scratch(context: LogEntryContext) -> Self {
         let mut tables = SlotTables::new_scratch();
         tables.set_log_context(context);
         Self::from_tables(tables)
@@ -85,40 +86,40 @@ impl State {
         Self {
             tables,
             script_sources: ScriptSources::default(),
-            read_script_sources: RefCell::default(),
-            lookups: Cell::default(),
+            scripts_received_in_reads: RefCell::default(),
+            lookup_counts: Cell::default(),
             script_activity: RefCell::default(),
             multi_slot_call_count: Cell::default(),
             wakeups: Vec::new(),
             paused_wait_queues: BTreeSet::new(),
             over_limit_scripts: Vec::new(),
-            random_draw_count: Cell::default(),
+            random_numbers_drawn: Cell::default(),
             read_memory_budget: MemoryBudget::UNLIMITED,
-            reads_sharing_budget: 1,
+            groups_sharing_read_memory: 1,
             read_reply_bytes_max: u64::MAX,
             long_replies: RefCell::default(),
             scratch_copies: RefCell::default(),
-            pending_removals: PendingRemovals::default(),
-            remote_size_and_growth: (0, 0),
+            pending_txn_removals: PendingRemovals::default(),
+            assumed_data_size_and_growth: (0, 0),
         }
     }
 
     /// Returns the size of the data that a call can access, in bytes.
     #[inline]
     pub(crate) const fn data_bytes(&self) -> u64 {
-        self.tables.memory() + self.remote_size_and_growth.0
+        self.tables.memory() + self.assumed_data_size_and_growth.0
     }
 
     /// Returns the size of the data that a call can access, as counted by [`SlotTables::v3_memory_bytes`].
     #[inline]
-    pub(crate) const fn v3_data_bytes(&self) -> i64 {
-        self.tables.v3_memory_bytes() + self.remote_size_and_growth.1
+    pub(crate) const fn data_bytes_in_cluster_v3(&self) -> i64 {
+        self.tables.v3_memory_bytes() + self.assumed_data_size_and_growth.1
     }
 
     /// Sets a savepoint, so that later changes can be undone without the earlier ones.
     pub(crate) fn savepoint(&mut self) -> CallSavepoint {
         CallSavepoint {
-            tables: self.tables.savepoint(),
+            slot_tables_savepoint: self.tables.savepoint(),
             wakeup_count: self.wakeups.len(),
             over_limit_script_count: self.over_limit_scripts.len(),
         }
@@ -126,7 +127,7 @@ impl State {
 
     /// Undoes all changes since `savepoint`, without ending the running call.
     pub(crate) fn roll_back(&mut self, savepoint: CallSavepoint) {
-        self.tables.roll_back(savepoint.tables);
+        self.tables.roll_back(savepoint.slot_tables_savepoint);
         self.wakeups.truncate(savepoint.wakeup_count);
         self.over_limit_scripts.truncate(savepoint.over_limit_script_count);
     }

@@ -10,33 +10,34 @@ use sunstar_base::Slot;
 use sunstar_store::indexes::LockKind;
 use sunstar_store::slots::SlotTables;
 
-/// The bytes that prepared writes will free, by slot and transaction. Finished transactions are ignored until swept.
+/// How many bytes each prepared transaction will free in each slot. Entries of finished ones are removed lazily.
 #[derive(Default)]
 pub(crate) struct PendingRemovals {
-    by_txn: BTreeMap<(Slot, u64), u64>,
-    /// The length of `by_txn` after finished transactions were last removed. They are removed again once it doubles.
-    len_after_sweep: usize,
+    bytes_to_free_by_txn: BTreeMap<(Slot, u64), u64>,
+    /// The length of `bytes_to_free_by_txn` after finished transactions were last removed. They are removed again once it doubles.
+    txn_count_after_cleanup: usize,
 }
 
 impl PendingRemovals {
     /// Records that the writes that transaction `nonce` is preparing in `slot` will free `bytes` when it commits.
     pub(crate) fn record(&mut self, tables: &SlotTables, slot: Slot, nonce: u64, bytes: u64) {
         if bytes == 0 {
-            self.by_txn.remove(&(slot, nonce));
+            self.bytes_to_free_by_txn.remove(&(slot, nonce));
             return;
         }
-        if self.by_txn.len() > 2 * self.len_after_sweep {
-            self.by_txn.retain(|&holder, _| is_prepared(tables, holder));
-            self.len_after_sweep = self.by_txn.len();
+        if self.bytes_to_free_by_txn.len() > 2 * self.txn_count_after_cleanup {
+            self.bytes_to_free_by_txn.retain(|&holder, _| holds_prepared_txn_locks(tables, holder));
+            self.txn_count_after_cleanup = self.bytes_to_free_by_txn.len();
         }
-        self.by_txn.insert((slot, nonce), bytes);
+        self.bytes_to_free_by_txn.insert((slot, nonce), bytes);
     }
 
-    pub(crate) fn bytes(&self, tables: &SlotTables) -> u64 {
-        self.by_txn.iter().filter(|it| is_prepared(tables, *it.0)).map(|it| it.1).sum()
+    pub(crate) fn bytes_to_free(&self, tables: &SlotTables) -> u64 {
+        let removals = self.bytes_to_free_by_txn.iter();
+        removals.filter(|it| holds_prepared_txn_locks(tables, *it.0)).map(|it| it.1).sum()
     }
 }
 
-fn is_prepared(tables: &SlotTables, (slot, nonce): (Slot, u64)) -> bool {
+fn holds_prepared_txn_locks(tables: &SlotTables, (slot, nonce): (Slot, u64)) -> bool {
     tables.locks_of(slot, LockKind::Prepared, nonce).next().is_some()
 }

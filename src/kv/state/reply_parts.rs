@@ -18,7 +18,7 @@ pub(crate) struct ReplyParts {
 
 enum ReplyPart {
     Owned(Vec<u8>),
-    Shared(LongString, Range<usize>),
+    SharedSlice(LongString, Range<usize>),
 }
 
 impl ReplyPart {
@@ -26,7 +26,7 @@ impl ReplyPart {
     fn text(&self) -> (StrRef<'_>, Range<usize>) {
         match self {
             Self::Owned(bytes) => (StrRef::Short(bytes), 0..bytes.len()),
-            Self::Shared(string, range) => (StrRef::Long(string), range.clone()),
+            Self::SharedSlice(string, range) => (StrRef::Long(string), range.clone()),
         }
     }
 }
@@ -47,7 +47,7 @@ impl ReplyParts {
 
     pub(crate) fn push_shared(&mut self, string: &LongString, range: Range<usize>) {
         self.shared_bytes += range.len();
-        self.push_part(ReplyPart::Shared(string.clone(), range));
+        self.push_part(ReplyPart::SharedSlice(string.clone(), range));
     }
 
     pub(crate) fn append(&mut self, other: Self) {
@@ -74,7 +74,7 @@ impl ReplyParts {
                     bytes.truncate(kept);
                     self.push(bytes);
                 }
-                ReplyPart::Shared(string, range) => {
+                ReplyPart::SharedSlice(string, range) => {
                     self.shared_bytes -= range.len();
                     self.push_shared(&string, range.start..range.start + kept);
                 }
@@ -106,7 +106,7 @@ impl ReplyParts {
     }
 
     /// Returns a hash of the reply. Equal hashes are taken to mean equal bytes.
-    pub(crate) fn hash(&self) -> [u64; 2] {
+    pub(crate) fn content_hash(&self) -> [u64; 2] {
         let mut hash = [0, self.len as u64];
         for (_, part) in &self.parts {
             hash[0] = match part {
@@ -114,7 +114,7 @@ impl ReplyParts {
                     meter::tick(bytes.len() as u64 / 32);
                     content_hash::of_bytes(hash[0], bytes)
                 }
-                ReplyPart::Shared(string, Range { start, end }) => {
+                ReplyPart::SharedSlice(string, Range { start, end }) => {
                     content_hash::of_words(hash[0], &[string.hash(), *start as u64, *end as u64])
                 }
             };

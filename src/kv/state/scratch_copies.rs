@@ -1,4 +1,4 @@
-//! Scratch copies of the keys that a gateway's trial run has written, kept between its requests.
+//! Temporary copies of keys, which hold the uncommitted writes of a transaction while a gateway runs it.
 //!
 //! They are not replicated. A run that finds its copy gone, as after a leader change, is retried.
 //!
@@ -7,16 +7,16 @@
 
 use std::collections::BTreeMap;
 
-use sunstar_store::collection::DiffCursor;
-use sunstar_store::slots::{RetainedMemory, SNAPSHOT_PAGE_COUNT, SlotTables};
+use sunstar_store::collection::ValueDiffCursor;
+use sunstar_store::slots::{SNAPSHOT_PAGE_COUNT, SlotTables, SnapshotRetainedMemory};
 
 /// The time for which a scratch copy is kept after its last use, in milliseconds.
-const SCRATCH_TTL_MS: u64 = 30_000;
+const SCRATCH_COPY_TTL_MS: u64 = 30_000;
 
-/// The temporary key copies that a group's replica keeps for gateways' trial runs.
+/// A replica's temporary copies of keys, which hold the uncommitted writes of transactions running at gateways.
 #[derive(Default)]
 pub(crate) struct ScratchCopies {
-    /// Each trial run's temporary key copies, by gateway-assigned ID, with the time at which they expire.
+    /// The temporary key copies of each transaction that a gateway is running, by its ID, with their expiry time.
     by_id: BTreeMap<u64, (Box<ScratchCopy>, u64)>,
     bytes: u64,
     next_sweep_ms: u64,
@@ -30,10 +30,10 @@ pub(crate) struct ScratchCopy {
     pub(crate) served_request_count: u32,
     pub(crate) last_response: Vec<u8>,
     /// The fragments received so far of queries that span several requests.
-    pub(crate) query_fragments: Vec<u8>,
+    pub(crate) partial_query_bytes: Vec<u8>,
     /// The position of the next part of a value that is being fetched in parts.
-    pub(crate) next_chunk_cursor: Option<DiffCursor>,
-    /// The approximate bytes that these copies do not share with the real keys, measured when they were last stored.
+    pub(crate) next_chunk_cursor: Option<ValueDiffCursor>,
+    /// The approximate extra memory, in bytes, that these copy-on-write copies used when they were last stored.
     bytes: u64,
 }
 
@@ -44,17 +44,17 @@ impl ScratchCopies {
         Some(scratch)
     }
 
-    /// Stores a trial run's temporary key copies and restarts their TTL. `keys`: the tables that they were copied from.
+    /// Keeps a cross-group transaction's temporary key copies for another TTL. They were copied from the tables `keys`.
     pub(crate) fn insert(&mut self, number: u64, mut scratch: Box<ScratchCopy>, keys: &SlotTables) {
-        let (now_ms, mut retained) = (keys.read_time_ms(), RetainedMemory::default());
+        let (now_ms, mut retained) = (keys.read_time_ms(), SnapshotRetainedMemory::default());
         self.expire(now_ms);
         if let Some(tables) = &scratch.tables {
             retained.measure_pages(&tables.snapshot_pages(), keys, 0..SNAPSHOT_PAGE_COUNT);
         }
-        scratch.bytes =
-            retained.bytes() + (scratch.last_response.len() + scratch.query_fragments.len()) as u64;
+        scratch.bytes = retained.bytes()
+            + (scratch.last_response.len() + scratch.partial_query_bytes.len()) as u64;
         self.bytes += scratch.bytes;
-        self.by_id.insert(number, (scratch, now_ms + SCRATCH_TTL_MS));
+        self.by_id.insert(number, (scratch, now_ms + SCRATCH_COPY_TTL_MS));
     }
 
     #[inline]
@@ -70,7 +70,7 @@ impl ScratchCopies {
     #[inline]
     pub(crate) fn expire(&mut self, now_ms: u64) {
         if !self.by_id.is_empty() && now_ms >= self.next_sweep_ms {
-            self.next_sweep_ms = now_ms + SCRATCH_TTL_MS / 8;
+            self.next_sweep_ms = now_ms + SCRATCH_COPY_TTL_MS / 8;
             self.by_id.retain(|_, (_, until_ms)| now_ms < *until_ms);
             self.bytes = self.by_id.values().map(|(scratch, _)| scratch.bytes).sum();
         }

@@ -1,7 +1,7 @@
 //! Collects scripts' command counts, `MONITOR` lines and ACL denials for the reply frame. Not replicated.
 
 use sunstar_commands::Command;
-use sunstar_commands::script_notes::ScriptNote;
+use sunstar_commands::script_notes::ScriptEvent;
 
 /// The approximate size limit of the script events in one frame, excluding the command counts.
 const EVENT_BYTES_MAX: usize = 1 << 20;
@@ -13,18 +13,18 @@ type CommandCounts = Vec<(&'static Command, u32, u32)>;
 pub(crate) struct ScriptActivity {
     /// The per-command call counts of finished scripts, and those of the running script, which may yet be rerun.
     command_counts: CommandCounts,
-    current_script_counts: CommandCounts,
-    /// The encoded `MONITOR` lines and ACL denials. Those from `finished_events_len` on belong to the running script.
-    events: Vec<u8>,
-    finished_events_len: usize,
-    pub(crate) last_script_stop: ScriptStopTime,
+    running_script_counts: CommandCounts,
+    /// The encoded `MONITOR` lines and ACL denials. Those from `running_script_events_start` on belong to the running script.
+    monitor_and_acl_events: Vec<u8>,
+    running_script_events_start: usize,
+    pub(crate) last_script_aborted_at: ScriptAbortTime,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum ScriptStopTime {
+pub(crate) enum ScriptAbortTime {
     #[default]
     Never,
-    /// A script has just been stopped, and the host has not supplied the time yet.
+    /// A script has just been stopped. This becomes `At` once the state machine is told the current time.
     JustNow,
     /// A script was stopped at this log time, in milliseconds.
     At(u64),
@@ -33,41 +33,42 @@ pub(crate) enum ScriptStopTime {
 impl ScriptActivity {
     #[inline]
     pub(crate) fn count_command(&mut self, command: &'static Command, has_failed: bool) {
-        add_command_count(&mut self.current_script_counts, (command, 1, has_failed.into()));
+        add_command_count(&mut self.running_script_counts, (command, 1, has_failed.into()));
     }
 
     pub(crate) const fn remaining_bytes(&self) -> usize {
-        EVENT_BYTES_MAX.saturating_sub(self.events.len())
+        EVENT_BYTES_MAX.saturating_sub(self.monitor_and_acl_events.len())
     }
 
-    pub(crate) fn push(&mut self, note: ScriptNote<'_>) {
+    pub(crate) fn push(&mut self, note: ScriptEvent<'_>) {
         if self.remaining_bytes() > 0 {
-            note.write(&mut self.events);
+            note.write(&mut self.monitor_and_acl_events);
         }
     }
 
-    /// Keeps the script's command counts and `MONITOR` and ACL records if `counts`; otherwise drops them, as it will rerun.
+    /// Keeps a finished script's statistics, `MONITOR` lines and ACL denials if `counts`, which is false if it will rerun.
     pub(crate) fn end_script(&mut self, counts: bool) {
-        for count in self.current_script_counts.drain(..).filter(|_| counts) {
+        for count in self.running_script_counts.drain(..).filter(|_| counts) {
             add_command_count(&mut self.command_counts, count);
         }
-        self.finished_events_len =
-            if counts { self.events.len() } else { self.finished_events_len };
-        self.events.truncate(self.finished_events_len);
+        if counts {
+            self.running_script_events_start = self.monitor_and_acl_events.len();
+        }
+        self.monitor_and_acl_events.truncate(self.running_script_events_start);
     }
 
     /// Clears the collected counts and events, first encoding them into `activity` if given.
     #[inline]
-    pub(crate) fn drain(&mut self, activity: Option<&mut Vec<u8>>) {
+    pub(crate) fn drain_counts_and_events(&mut self, activity: Option<&mut Vec<u8>>) {
         if let Some(activity) = activity {
             for &(command, calls, failed_calls) in &self.command_counts {
-                ScriptNote::CommandStats { name: command.name.as_bytes(), calls, failed_calls }
-                    .write(activity);
+                let name = command.name.as_bytes();
+                ScriptEvent::CommandStats { name, calls, failed_calls }.write(activity);
             }
-            activity.extend_from_slice(&self.events);
+            activity.extend_from_slice(&self.monitor_and_acl_events);
         }
         self.command_counts.clear();
-        (self.events, self.finished_events_len) = (Vec::new(), 0);
+        (self.monitor_and_acl_events, self.running_script_events_start) = (Vec::new(), 0);
     }
 }
 

@@ -34,15 +34,15 @@ pub(crate) struct CachedResult {
     pub(crate) number: i64,
     /// The index of the log entry in which the command was executed.
     pub(crate) index: Index,
-    pub(crate) position: u32,
+    pub(crate) within_entry: u32,
     pub(crate) status: Status,
 }
 
 impl CachedResult {
-    /// Builds the command's answer. `duplicate` is whether the command is a retry of one already executed.
-    pub(crate) const fn answer(self, duplicate: bool) -> Answer {
-        let logged_at = Position { index: self.index, position: self.position };
-        Answer { status: self.status, number: self.number, logged_at, duplicate, reply: None }
+    /// Builds the command's answer. `is_duplicate` is whether the command is a retry of one already executed.
+    pub(crate) const fn answer(self, is_duplicate: bool) -> Answer {
+        let log_position = Position { index: self.index, within_entry: self.within_entry };
+        Answer { status: self.status, number: self.number, log_position, is_duplicate, reply: None }
     }
 }
 
@@ -101,12 +101,12 @@ impl Session {
     }
 
     /// Returns the number of sequence numbers from the window's start to the highest one executed.
-    pub(crate) fn window_len(&self) -> usize {
+    pub(crate) fn result_window_len(&self) -> usize {
         self.results.len()
     }
 
     /// Returns the first cached result at or after `position` in the window, with its position and sequence number.
-    pub(crate) fn first_result_from(
+    pub(crate) fn cached_result_at_or_after(
         &self,
         position: usize,
     ) -> Option<(usize, Sequence, CachedResult)> {
@@ -127,11 +127,11 @@ impl Session {
     }
 
     /// Returns the approximate size of the cached results and replies, in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
-        self.window_len() as u64 * RESULT_BYTES + self.replies_bytes
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.result_window_len() as u64 * RESULT_BYTES + self.replies_bytes
     }
 
-    /// Caches the reply of a call whose result is already cached.
+    /// Caches a call's reply bytes for retries. Its status must have been cached already.
     ///
     /// # Panics
     /// If there is a reply already.
@@ -189,15 +189,15 @@ impl Session {
         self.last_use = self.last_use.max(now);
         let passed = lowest_awaited.0.saturating_sub(self.window_start.0);
         let dropped = usize::try_from(passed)
-            .map_or(self.window_len(), |passed| passed.min(self.window_len()));
-        if dropped == self.window_len() {
-            // All results are discarded, so reset the hash without reading them: they are no longer in the CPU cache.
-            // The next results reuse the storage.
+            .map_or(self.result_window_len(), |passed| passed.min(self.result_window_len()));
+        if dropped == self.result_window_len() {
+            // All results go, so zero their combined hash instead of subtracting each, which would cause CPU cache
+            // misses. The allocations are kept for the next results.
             self.results.clear();
             self.replies.clear();
             (self.results_hash, self.replies_bytes) = (0, 0);
         }
-        for offset in 0..dropped.min(self.window_len()) {
+        for offset in 0..dropped.min(self.result_window_len()) {
             let Some(Some(result)) = self.results.pop_front() else { continue };
             let hash = self.result_hash(Sequence(self.window_start.0 + offset as u64), &result);
             self.results_hash = self.results_hash.wrapping_sub(hash);
@@ -212,9 +212,10 @@ impl Session {
             self.replies.pop_front();
         }
         // Release the capacity left over from a load spike.
-        if self.results.capacity() > 1_024 && self.results.capacity() / 8 > self.window_len() {
-            self.results.shrink_to(2 * self.window_len());
-            self.replies.shrink_to(2 * self.window_len());
+        if self.results.capacity() > 1_024 && self.results.capacity() / 8 > self.result_window_len()
+        {
+            self.results.shrink_to(2 * self.result_window_len());
+            self.replies.shrink_to(2 * self.result_window_len());
         }
         dropped
     }
@@ -239,7 +240,7 @@ impl Session {
 
     #[inline]
     fn result_hash(&self, sequence: Sequence, result: &CachedResult) -> u64 {
-        let kind = u64::from(result.position) << 8 | u64::from(result.status.code());
+        let kind = u64::from(result.within_entry) << 8 | u64::from(result.status.code());
         let number = result.number.cast_unsigned();
         content_hash::of_words(self.id.0, &[sequence.0, result.index.0, kind, number])
     }
@@ -273,7 +274,7 @@ pub(crate) type SessionList = Vec<(SessionId, Rc<Session>)>;
 /// The running totals over all sessions. Code that changes a session must update them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SessionTotals {
-    window_len: u64,
+    result_window_len: u64,
     reply_bytes: u64,
     /// The sum of the sessions' hashes.
     hash: u64,
@@ -288,7 +289,7 @@ impl SessionTotals {
         result: CachedResult,
     ) {
         let before = session.results_hash;
-        self.window_len += session.cache_result(sequence, result) as u64;
+        self.result_window_len += session.cache_result(sequence, result) as u64;
         let gained = session.results_hash.wrapping_sub(before);
         self.hash = self.hash.wrapping_add(gained);
     }
@@ -307,13 +308,13 @@ impl SessionTotals {
     }
 
     fn add(&mut self, session: &Session) {
-        self.window_len += session.window_len() as u64;
+        self.result_window_len += session.result_window_len() as u64;
         self.reply_bytes += session.replies_bytes;
         self.hash = self.hash.wrapping_add(session.content_hash());
     }
 
     fn subtract(&mut self, session: &Session) {
-        self.window_len -= session.window_len() as u64;
+        self.result_window_len -= session.result_window_len() as u64;
         self.reply_bytes -= session.replies_bytes;
         self.hash = self.hash.wrapping_sub(session.content_hash());
     }
@@ -322,7 +323,7 @@ impl SessionTotals {
 #[derive(Default)]
 pub(crate) struct Sessions {
     /// The sessions, ascending by id; new ids are always the highest. At most `SESSIONS_MAX`.
-    list: SessionList,
+    sorted_by_id: SessionList,
     totals: SessionTotals,
     /// A lower bound on all sessions' `last_use`, which avoids searching for idle sessions on every open.
     oldest_use: WallTime,
@@ -347,7 +348,7 @@ impl Sessions {
         if let Some(owner) = owner {
             self.close_matching(|session| session.owner.is_some_and(|it| owner.succeeds(it)));
         }
-        if self.list.len() >= SESSIONS_MAX {
+        if self.sorted_by_id.len() >= SESSIONS_MAX {
             return Err(SessionError::Full);
         }
         self.push(Session::new(id, now, Sequence(1)).with_owner(owner));
@@ -362,16 +363,16 @@ impl Sessions {
         let (id, highest) = (session.id, self.highest_id());
         assert!(highest < Some(id), "session {id} opened after {highest:?}");
         self.oldest_use = self.oldest_use.min(session.last_use);
-        if self.list.is_empty() {
+        if self.sorted_by_id.is_empty() {
             self.oldest_use = session.last_use;
         }
         self.totals.add(&session);
-        self.list.push((id, Rc::new(session)));
+        self.sorted_by_id.push((id, Rc::new(session)));
     }
 
     pub(crate) fn close(&mut self, id: SessionId) {
         if let Some(position) = self.index_of(id) {
-            let (_, session) = self.list.remove(position);
+            let (_, session) = self.sorted_by_id.remove(position);
             self.totals.subtract(&session);
         }
     }
@@ -388,7 +389,7 @@ impl Sessions {
         now: WallTime,
     ) -> Result<(&mut Session, &mut SessionTotals), SessionError> {
         let position = self.index_of(id).ok_or(SessionError::Expired)?;
-        let session = Rc::make_mut(&mut self.list[position].1);
+        let session = Rc::make_mut(&mut self.sorted_by_id[position].1);
         self.totals.subtract(session);
         session.begin_batch(lowest_awaited, now);
         self.totals.add(session);
@@ -397,26 +398,26 @@ impl Sessions {
 
     /// Returns shared references to all sessions in their current state, for a snapshot.
     pub(crate) fn list_for_snapshot(&self) -> SessionList {
-        self.list.clone()
+        self.sorted_by_id.clone()
     }
 
     pub(crate) fn into_list(self) -> SessionList {
-        self.list
+        self.sorted_by_id
     }
 
-    /// Returns the newest session and the totals, for restoring results from a snapshot.
+    /// Returns the newest session and the totals of all sessions, so that a snapshot restore can add cached results.
     pub(crate) fn newest_mut(&mut self) -> Option<(&mut Session, &mut SessionTotals)> {
-        let (_, session) = self.list.last_mut()?;
+        let (_, session) = self.sorted_by_id.last_mut()?;
         Some((Rc::make_mut(session), &mut self.totals))
     }
 
     pub(crate) fn highest_id(&self) -> Option<SessionId> {
-        self.list.last().map(|&(id, _)| id)
+        self.sorted_by_id.last().map(|&(id, _)| id)
     }
 
     /// Returns all open sessions, by id.
     pub(crate) fn summaries(&self) -> impl Iterator<Item = SessionSummary> {
-        self.list.iter().map(|(_, session)| SessionSummary {
+        self.sorted_by_id.iter().map(|(_, session)| SessionSummary {
             id: session.id,
             last_use: session.last_use,
             lowest_sequence: session.window_start,
@@ -425,18 +426,19 @@ impl Sessions {
     }
 
     pub(crate) const fn len(&self) -> usize {
-        self.list.len()
+        self.sorted_by_id.len()
     }
 
     /// Returns about how many bytes the sessions take. It depends on content alone, so replicas agree.
-    pub(crate) const fn bytes(&self) -> u64 {
-        let results = self.totals.window_len * RESULT_BYTES;
-        self.list.len() as u64 * SESSION_OVERHEAD + results + self.totals.reply_bytes
+    pub(crate) const fn memory_bytes(&self) -> u64 {
+        let results = self.totals.result_window_len * RESULT_BYTES;
+        self.sorted_by_id.len() as u64 * SESSION_OVERHEAD + results + self.totals.reply_bytes
     }
 
-    /// Returns [`Self::bytes`] minus the cached results of session `id`.
+    /// Returns [`Self::memory_bytes`] minus the cached results of session `id`.
     pub(crate) fn bytes_excluding_session(&self, id: SessionId) -> u64 {
-        self.bytes() - self.index_of(id).map_or(0, |position| self.list[position].1.bytes())
+        self.memory_bytes()
+            - self.index_of(id).map_or(0, |position| self.sorted_by_id[position].1.memory_bytes())
     }
 
     pub(crate) const fn content_hash(&self) -> u64 {
@@ -444,12 +446,12 @@ impl Sessions {
     }
 
     pub(crate) fn recomputed_content_hash(&self) -> u64 {
-        let hashes = self.list.iter().map(|(_, session)| session.recomputed_content_hash());
+        let hashes = self.sorted_by_id.iter().map(|(_, session)| session.recomputed_content_hash());
         hashes.fold(0, u64::wrapping_add)
     }
 
     fn index_of(&self, id: SessionId) -> Option<usize> {
-        self.list.binary_search_by_key(&id, |&(id, _)| id).ok()
+        self.sorted_by_id.binary_search_by_key(&id, |&(id, _)| id).ok()
     }
 
     /// Closes every session that was not used for longer than `SESSION_IDLE_MAX`.
@@ -459,11 +461,11 @@ impl Sessions {
             return;
         }
         self.close_matching(|session| idle(session.last_use));
-        self.oldest_use = self.list.iter().map(|(_, s)| s.last_use).min().unwrap_or(now);
+        self.oldest_use = self.sorted_by_id.iter().map(|(_, s)| s.last_use).min().unwrap_or(now);
     }
 
     fn close_matching(&mut self, is_over: impl Fn(&Session) -> bool) {
-        for (_, session) in self.list.extract_if(.., |(_, session)| is_over(session)) {
+        for (_, session) in self.sorted_by_id.extract_if(.., |(_, session)| is_over(session)) {
             self.totals.subtract(&session);
         }
     }

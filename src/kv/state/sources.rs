@@ -40,7 +40,7 @@ impl ScriptSources {
             return;
         }
         self.bytes += source.len() + ENTRY_OVERHEAD_BYTES;
-        self.hash = self.hash.wrapping_add(hash_source(&source));
+        self.hash = self.hash.wrapping_add(hash_script_source(&source));
         self.by_sha1.insert(name, source);
         self.insertion_order.push_back(name);
         while self.bytes > CACHE_BYTES_MAX {
@@ -48,7 +48,7 @@ impl ScriptSources {
                 self.insertion_order.pop_front().and_then(|name| self.by_sha1.remove(&name));
             let oldest = oldest.expect("the bytes are those of some sources");
             self.bytes -= oldest.len() + ENTRY_OVERHEAD_BYTES;
-            self.hash = self.hash.wrapping_sub(hash_source(&oldest));
+            self.hash = self.hash.wrapping_sub(hash_script_source(&oldest));
         }
     }
 
@@ -61,7 +61,7 @@ impl ScriptSources {
     }
 
     pub(crate) fn recomputed_hash(&self) -> u64 {
-        self.by_sha1.values().map(|source| hash_source(source)).fold(0, u64::wrapping_add)
+        self.by_sha1.values().map(|source| hash_script_source(source)).fold(0, u64::wrapping_add)
     }
 }
 
@@ -70,6 +70,6 @@ pub(crate) fn script_sha1(source: &[u8]) -> Name {
     sunstar_lua::script_sha1(source)
 }
 
-pub(crate) fn hash_source(source: &[u8]) -> u64 {
+pub(crate) fn hash_script_source(source: &[u8]) -> u64 {
     content_hash::of_bytes(HASH_SEED, source)
 }

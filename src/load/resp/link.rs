@@ -128,8 +128,8 @@ impl Link {
             self.pending_requests.pop_front_if(|(_, request)| *request <= self.sent_bytes);
         let (pending_request, request) = pending.ok_or(ReadError::Malformed(0))?;
         self.sent_bytes -= request;
-        let request_range = self.send_buffer.take(request);
-        let bytes = self.receive_buffer.take(length);
+        let request_range = self.send_buffer.consume(request);
+        let bytes = self.receive_buffer.consume(length);
         Ok(Some(Reply { pending_request, request_range, bytes }))
     }
 
@@ -182,7 +182,7 @@ impl ByteQueue {
     }
 
     /// Consumes `count` bytes and returns their range, which is valid until the next append.
-    const fn take(&mut self, count: usize) -> Range<usize> {
+    const fn consume(&mut self, count: usize) -> Range<usize> {
         let start = self.consumed;
         self.consumed += count;
         start..self.consumed
@@ -193,7 +193,7 @@ impl ByteQueue {
 mod tests {
     use super::*;
 
-    fn pending_write(ticket: u64) -> PendingRequest {
+    fn sample_write_request(ticket: u64) -> PendingRequest {
         let kind = RequestKind::Command { ticket, slot: Slot::default(), is_read: false };
         PendingRequest { kind, deadline: Time(ticket), redirects: 0 }
     }
@@ -206,7 +206,8 @@ mod tests {
         let mut replies = Vec::new();
         while answered < 20_000 {
             for _ in 0..random.u64(0..40) {
-                link.enqueue(pending_write(enqueued), &[b"SET", enqueued.to_string().as_bytes()]);
+                let request = sample_write_request(enqueued);
+                link.enqueue(request, &[b"SET", enqueued.to_string().as_bytes()]);
                 enqueued += 1;
             }
             let sent = link.unsent_bytes().len();
@@ -236,7 +237,7 @@ mod tests {
     #[test]
     fn reset_reports_which_requests_were_sent() {
         let mut link = Link::new("a:1".to_owned());
-        (0..3).for_each(|ticket| link.enqueue(pending_write(ticket), &[b"SET"]));
+        (0..3).for_each(|ticket| link.enqueue(sample_write_request(ticket), &[b"SET"]));
         let request_len = link.unsent_bytes().len() / 3;
         link.mark_sent(request_len + 1);
         let lost = link.reset();
@@ -248,7 +249,7 @@ mod tests {
     #[test]
     fn unsolicited_reply_is_rejected() {
         let mut link = Link::new("a:1".to_owned());
-        link.enqueue(pending_write(1), &[b"SET"]);
+        link.enqueue(sample_write_request(1), &[b"SET"]);
         link.receive(b"+OK\r\n");
         assert!(link.next_reply().is_err(), "it was not sent yet");
     }

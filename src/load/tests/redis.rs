@@ -85,7 +85,7 @@ fn serve(mut redis: FakeRedis, listeners: &[TcpListener], stopped: &UnixStream) 
 impl Connection {
     /// Reads commands and replies to them. Returns false once the connection is closed.
     fn serve_commands(&mut self, redis: &mut FakeRedis) -> std::io::Result<bool> {
-        const LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 8 };
+        const PARSER_LIMITS: Limits = Limits { argument_max: 1 << 20, arguments_max: 8 };
         let mut buffer = vec![0; 64 << 10];
         match self.stream.read(&mut buffer) {
             Ok(0) => return Ok(false),
@@ -95,7 +95,7 @@ impl Connection {
         }
         let mut replies = Vec::new();
         while let ParseStep::Command(length) =
-            self.parser.step(&self.received, &LIMITS).expect("the load speaks well")
+            self.parser.step(&self.received, &PARSER_LIMITS).expect("the load speaks well")
         {
             let arguments: Vec<&[u8]> = self.parser.arguments(&self.received).collect();
             let before = replies.len();

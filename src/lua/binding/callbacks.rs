@@ -11,7 +11,7 @@ use super::{Heap, Value, ffi};
 use crate::number;
 
 /// The number of a library function's arguments that fit on the stack; more are heap-allocated.
-const INLINE_ARGUMENTS: usize = 12;
+const ARGUMENTS_ON_STACK: usize = 12;
 
 /// The library functions that are written in Rust, with their state for one run.
 pub(crate) trait NativeFunctions {
@@ -19,18 +19,18 @@ pub(crate) trait NativeFunctions {
     fn call<'v>(&mut self, heap: Heap<'v>, number: usize, arguments: &[Value<'v>]) -> NativeResult;
 }
 
-/// The status and pending charges of a finished library function.
+/// How a Lua library function written in Rust ended, and the work and memory to charge to the script for it.
 pub(crate) struct NativeResult {
     /// The work and memory that the function has used and that are not charged yet.
-    pub(crate) work_used: usize,
+    pub(crate) instructions_used: usize,
     pub(crate) memory_used: usize,
-    pub(crate) status: NativeStatus,
+    pub(crate) status: NativeCallStatus,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum NativeStatus {
+pub(crate) enum NativeCallStatus {
     /// The function succeeded and pushed the given number of results.
-    Returned(ResultCount),
+    Returned(ReturnValueCount),
     /// The function failed with a message, to which the caller's source position is added.
     ErrorMessage,
     /// The error is a message about the argument with this zero-based index.
@@ -41,30 +41,39 @@ pub(crate) enum NativeStatus {
 
 /// The number of return values that a library function has pushed onto the Lua stack.
 #[derive(Clone, Copy)]
-pub(crate) struct ResultCount(pub(crate) usize);
+pub(crate) struct ReturnValueCount(pub(crate) usize);
 
 /// The context behind the `natives` pointer of `vm/sandbox.c` during one script call.
-struct Dispatcher<'a> {
+struct NativeCallContext<'a> {
     natives: &'a mut dyn NativeFunctions,
     /// A caught panic, which must not unwind through Lua's frames. It stops the script, and is resumed afterwards.
     caught_panic: Option<Box<dyn Any + Send>>,
 }
 
 /// Calls `run` with a pointer that lets Lua call `natives` until `run` returns.
-pub(super) fn with_natives(natives: &mut dyn NativeFunctions, run: impl FnOnce(*mut c_void)) {
-    let mut dispatcher = Dispatcher { natives, caught_panic: None };
+pub(super) fn with_native_functions(
+    natives: &mut dyn NativeFunctions,
+    run: impl FnOnce(*mut c_void),
+) {
+    let mut dispatcher = NativeCallContext { natives, caught_panic: None };
     run((&raw mut dispatcher).cast());
     if let Some(panic) = dispatcher.caught_panic {
         resume_unwind(panic);
     }
 }
 
-pub(super) const CALLBACKS: ffi::Callbacks =
-    ffi::Callbacks { native, charge, pace, pow, print, scan };
+pub(super) const CALLBACKS: ffi::VmHostCallbacks = ffi::VmHostCallbacks {
+    call_rust_function,
+    charge,
+    count_instructions,
+    pow,
+    print,
+    parse_number,
+};
 
 /// # Safety
-/// `dispatcher` is from [`with_natives`]. `thread` waits for this call with its meter off, and has `count` values at `first`.
-unsafe extern "C" fn native(
+/// `dispatcher` is from [`with_native_functions`]. `thread` waits for this call with its meter off, and has `count` values at `first`.
+unsafe extern "C" fn call_rust_function(
     dispatcher: *mut c_void,
     thread: *mut ffi::Thread,
     number: usize,
@@ -73,9 +82,10 @@ unsafe extern "C" fn native(
     out: *mut ffi::NativeCallResult,
 ) {
     // SAFETY: the caller guarantees valid pointers. Natives never call a script, so no other call uses the dispatcher.
-    let (dispatcher, heap) = unsafe { (&mut *dispatcher.cast::<Dispatcher>(), Heap::new(thread)) };
+    let (dispatcher, heap) =
+        unsafe { (&mut *dispatcher.cast::<NativeCallContext>(), Heap::new(thread)) };
     let result = catch_unwind(AssertUnwindSafe(|| {
-        let (mut few, mut many) = ([Value::Nil; INLINE_ARGUMENTS], Vec::new());
+        let (mut few, mut many) = ([Value::Nil; ARGUMENTS_ON_STACK], Vec::new());
         let arguments = few.get_mut(..count).unwrap_or_else(|| {
             many.resize(count, Value::Nil);
             &mut many
@@ -87,22 +97,22 @@ unsafe extern "C" fn native(
                 *argument = Value::read(value);
             }
         }
-        let NativeResult { work_used: work, memory_used: memory, status } =
+        let NativeResult { instructions_used, memory_used, status } =
             dispatcher.natives.call(heap, number, arguments);
         let small = |count: usize| {
             c_int::try_from(count).expect("a native has some thousand values at most")
         };
         let (results, status) = match status {
-            NativeStatus::Returned(ResultCount(count)) => (small(count), 0),
-            NativeStatus::ErrorMessage => (1, -1),
-            NativeStatus::Thrown => (1, -2),
-            NativeStatus::ArgumentError(index) => (1, small(index + 1)),
+            NativeCallStatus::Returned(ReturnValueCount(count)) => (small(count), 0),
+            NativeCallStatus::ErrorMessage => (1, -1),
+            NativeCallStatus::Thrown => (1, -2),
+            NativeCallStatus::ArgumentError(index) => (1, small(index + 1)),
         };
-        ffi::NativeCallResult { work, memory, results, status }
+        ffi::NativeCallResult { instructions_used, memory_used, results, status }
     }));
     let outcome = result.unwrap_or_else(|panic| {
         dispatcher.caught_panic = Some(panic);
-        ffi::NativeCallResult { work: 0, memory: 0, results: 0, status: -3 }
+        ffi::NativeCallResult { instructions_used: 0, memory_used: 0, results: 0, status: -3 }
     });
     // SAFETY: `out` points to a local variable of `call_native`.
     unsafe { out.write(outcome) }
@@ -113,7 +123,7 @@ extern "C" fn charge(work: u64) -> c_int {
     meter::is_over_limit().into()
 }
 
-extern "C" fn pace(work: u64) {
+extern "C" fn count_instructions(work: u64) {
     meter::tick(work);
 }
 
@@ -131,7 +141,7 @@ extern "C" fn print(number: f64, out: &mut [u8; 32]) -> usize {
 ///
 /// # Safety
 /// `text` has `size` bytes.
-unsafe extern "C" fn scan(text: *const u8, size: usize, out: &mut f64) -> usize {
+unsafe extern "C" fn parse_number(text: *const u8, size: usize, out: &mut f64) -> usize {
     // SAFETY: the caller guarantees that `text` has `size` bytes.
     let (number, end) =
         number::strtod(unsafe { slice::from_raw_parts(text, size) }).unwrap_or_default();

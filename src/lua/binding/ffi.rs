@@ -9,7 +9,7 @@ pub(super) struct Thread([u8; 0]);
 
 /// An opaque Lua heap object: a table, a function or a coroutine.
 #[repr(C)]
-pub(super) struct Object([u8; 0]);
+pub(super) struct LuaHeapObject([u8; 0]);
 
 /// Lua's `TString` header, which the string's bytes follow in memory.
 #[repr(C)]
@@ -29,7 +29,7 @@ pub(super) struct TValue {
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub(super) union Content {
-    pub(super) object: *mut Object,
+    pub(super) object: *mut LuaHeapObject,
     pub(super) number: f64,
     pub(super) boolean: c_int,
 }
@@ -50,15 +50,15 @@ pub(super) mod tag {
 
 #[repr(C)]
 pub(super) struct NativeCallResult {
-    pub(super) work: usize,
-    pub(super) memory: usize,
+    pub(super) instructions_used: usize,
+    pub(super) memory_used: usize,
     pub(super) results: c_int,
     pub(super) status: c_int,
 }
 
 #[repr(C)]
-pub(super) struct Callbacks {
-    pub(super) native: unsafe extern "C" fn(
+pub(super) struct VmHostCallbacks {
+    pub(super) call_rust_function: unsafe extern "C" fn(
         *mut c_void,
         *mut Thread,
         usize,
@@ -67,21 +67,21 @@ pub(super) struct Callbacks {
         *mut NativeCallResult,
     ),
     pub(super) charge: extern "C" fn(u64) -> c_int,
-    pub(super) pace: extern "C" fn(u64),
+    pub(super) count_instructions: extern "C" fn(u64),
     pub(super) pow: extern "C" fn(f64, f64) -> f64,
     pub(super) print: extern "C" fn(f64, &mut [u8; 32]) -> usize,
-    pub(super) scan: unsafe extern "C" fn(*const u8, usize, &mut f64) -> usize,
+    pub(super) parse_number: unsafe extern "C" fn(*const u8, usize, &mut f64) -> usize,
 }
 
 #[repr(C)]
 pub(super) struct RunLimits {
-    pub(super) work: i64,
+    pub(super) instructions: i64,
     pub(super) memory: usize,
     pub(super) meters_all_bytes: c_int,
 }
 
 #[repr(C)]
-pub(super) struct Outcome {
+pub(super) struct RawRunOutcome {
     pub(super) value: TValue,
     pub(super) error_position: *mut StringHeader,
     pub(super) exit_status: c_int,
@@ -91,9 +91,9 @@ pub(super) struct Outcome {
 #[derive(Default)]
 #[repr(C)]
 pub(crate) struct MeterReading {
-    pub(crate) remaining_work: i64,
+    pub(crate) instructions_left: i64,
     /// The bytes live after the last garbage collection, plus those allocated since.
-    pub(crate) memory: i64,
+    pub(crate) memory_used: i64,
     /// The script's memory limit in bytes, including increases granted during the run.
     pub(crate) memory_max: usize,
 }
@@ -109,7 +109,7 @@ unsafe extern "C" {
         source: *const u8,
         size: usize,
         name: *const c_char,
-        outcome: *mut Outcome,
+        outcome: *mut RawRunOutcome,
     );
     pub(super) fn sandbox_eval(
         thread: *mut Thread,
@@ -118,7 +118,7 @@ unsafe extern "C" {
         chunk: c_int,
         globals: c_int,
         input: &[c_int; 2],
-        outcome: *mut Outcome,
+        outcome: *mut RawRunOutcome,
     );
     pub(super) fn sandbox_load(
         thread: *mut Thread,
@@ -127,7 +127,7 @@ unsafe extern "C" {
         chunk: c_int,
         proxy: c_int,
         globals: c_int,
-        outcome: *mut Outcome,
+        outcome: *mut RawRunOutcome,
     );
     pub(super) fn sandbox_invoke(
         thread: *mut Thread,
@@ -135,14 +135,14 @@ unsafe extern "C" {
         function: c_int,
         globals: c_int,
         input: &[c_int; 2],
-        outcome: *mut Outcome,
+        outcome: *mut RawRunOutcome,
     );
 
     // Defined in `vm/stress.c`.
     #[cfg(test)]
     pub(super) fn sandbox_stress(thread: *mut Thread);
 
-    // Defined in `vm/garbage.c`.
+    // Raises the running script's work and memory limits. Defined in `vm/garbage.c`.
     pub(super) safe fn sandbox_extend(work: u64, memory: u64);
     pub(super) fn sandbox_collect(thread: *mut Thread, in_slices: c_int);
 
@@ -150,7 +150,7 @@ unsafe extern "C" {
     pub(super) fn sandbox_open(
         allocate: Allocate,
         context: *mut c_void,
-        callbacks: &Callbacks,
+        callbacks: &VmHostCallbacks,
         is_collected: c_int,
     ) -> *mut Thread;
     pub(super) fn sandbox_used_memory(thread: *mut Thread) -> usize;
@@ -159,29 +159,37 @@ unsafe extern "C" {
         bytes: *const u8,
         size: usize,
     ) -> *mut StringHeader;
-    pub(super) fn sandbox_table(thread: *mut Thread, elements: c_int, fields: c_int)
-    -> *mut Object;
-    pub(super) fn sandbox_globals(thread: *mut Thread) -> *mut Object;
-    pub(super) fn sandbox_get(table: *mut Object, key: TValue) -> TValue;
-    pub(super) fn sandbox_set(thread: *mut Thread, table: *mut Object, key: TValue, value: TValue);
+    pub(super) fn sandbox_table(
+        thread: *mut Thread,
+        elements: c_int,
+        fields: c_int,
+    ) -> *mut LuaHeapObject;
+    pub(super) fn sandbox_globals(thread: *mut Thread) -> *mut LuaHeapObject;
+    pub(super) fn sandbox_get(table: *mut LuaHeapObject, key: TValue) -> TValue;
+    pub(super) fn sandbox_set(
+        thread: *mut Thread,
+        table: *mut LuaHeapObject,
+        key: TValue,
+        value: TValue,
+    );
     pub(super) fn sandbox_set_element(
         thread: *mut Thread,
-        table: *mut Object,
+        table: *mut LuaHeapObject,
         index: c_int,
         value: TValue,
     );
     pub(super) fn sandbox_next(
         thread: *mut Thread,
-        table: *mut Object,
+        table: *mut LuaHeapObject,
         entry: &mut [TValue; 2],
     ) -> c_int;
-    pub(super) fn sandbox_freeze(table: *mut Object);
+    pub(super) fn sandbox_freeze(table: *mut LuaHeapObject);
     pub(super) fn sandbox_set_metatable(
         thread: *mut Thread,
-        table: *mut Object,
-        metatable: *mut Object,
+        table: *mut LuaHeapObject,
+        metatable: *mut LuaHeapObject,
     );
-    pub(super) fn sandbox_string_metatable(thread: *mut Thread) -> *mut Object;
+    pub(super) fn sandbox_string_metatable(thread: *mut Thread) -> *mut LuaHeapObject;
     pub(super) fn sandbox_native(thread: *mut Thread, number: usize) -> TValue;
     pub(super) fn sandbox_to_number(text: *mut StringHeader, number: &mut f64) -> c_int;
     pub(super) fn sandbox_push(thread: *mut Thread, value: TValue);

@@ -6,19 +6,20 @@ use std::marker::PhantomData;
 use super::ffi;
 use super::value::{LuaString, Table, Value};
 
-/// A handle to a Lua state that collects no garbage during `'v`. Its methods charge a script only for lookup steps.
+/// A handle to a Lua state whose garbage collector does not run during `'v`. Of the work that its methods do, only
+/// table lookups count against the script's instruction limit.
 #[derive(Clone, Copy)]
 pub(crate) struct Heap<'v>(*mut ffi::Thread, PhantomData<&'v ()>);
 
 /// The index of a value rooted against garbage collection. Roots form a stack, and released indexes are reused.
 #[derive(Clone, Copy)]
-pub(crate) struct Root(pub(super) c_int);
+pub(crate) struct GcRootIndex(pub(super) c_int);
 
-impl Root {
+impl GcRootIndex {
     /// The `pcall` function that scripts see.
     pub(crate) const PCALL: Self = Self(1);
     /// The `__index` handler that is called when a script reads an undefined global.
-    pub(crate) const MISSING_GLOBAL: Self = Self(2);
+    pub(crate) const MISSING_GLOBAL_HANDLER: Self = Self(2);
 }
 
 // Every FFI call below requires a live thread and live objects, which `'v` guarantees, and that no Lua error unwinds.
@@ -67,14 +68,14 @@ impl<'v> Heap<'v> {
 
     /// Sets `table[key] = value`. Aborts if the table is frozen, or the key is nil or NaN.
     #[inline]
-    pub(crate) fn set(self, table: Table<'v>, key: Value<'v>, value: Value<'v>) {
+    pub(crate) fn set_table_entry(self, table: Table<'v>, key: Value<'v>, value: Value<'v>) {
         // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
         unsafe { ffi::sandbox_set(self.0, table.0, key.to_tvalue(), value.to_tvalue()) }
     }
 
     /// Sets `table[index] = value`. Aborts if the table is frozen.
     #[inline]
-    pub(crate) fn set_element(self, table: Table<'v>, index: usize, value: Value<'v>) {
+    pub(crate) fn set_table_element(self, table: Table<'v>, index: usize, value: Value<'v>) {
         // SAFETY: the Lua thread and the objects passed to it are alive for `'v`.
         unsafe { ffi::sandbox_set_element(self.0, table.0, to_c_int(index), value.to_tvalue()) }
     }
@@ -97,7 +98,7 @@ impl<'v> Heap<'v> {
 
     /// Converts a value like Lua's `tostring`. Aborts for a table, which may have a script's `__tostring`.
     pub(crate) fn stringify(self, value: Value<'v>) -> LuaString<'v> {
-        // SAFETY: a live thread and value. No script runs, and with the meter off nothing is collected.
+        // SAFETY: the Lua thread and value are live. No script runs, and garbage is collected only while metering is on.
         unsafe { LuaString::new(ffi::sandbox_to_string(self.0, value.to_tvalue())) }
     }
 
@@ -108,23 +109,23 @@ impl<'v> Heap<'v> {
         unsafe { ffi::sandbox_push(self.0, value.to_tvalue()) }
     }
 
-    pub(crate) fn root(self, value: Value<'v>) -> Root {
+    pub(crate) fn add_gc_root(self, value: Value<'v>) -> GcRootIndex {
         // SAFETY: the Lua thread and the value are alive for `'v`.
-        Root(unsafe { ffi::sandbox_keep(self.0, value.to_tvalue()) })
+        GcRootIndex(unsafe { ffi::sandbox_keep(self.0, value.to_tvalue()) })
     }
 
-    pub(crate) fn rooted_value(self, root: Root) -> Value<'v> {
+    pub(crate) fn rooted_value(self, root: GcRootIndex) -> Value<'v> {
         // SAFETY: the thread is alive. A released root holds nil or a later value.
         unsafe { Value::read(ffi::sandbox_kept(self.0, root.0)) }
     }
 
-    pub(crate) fn last_root(self) -> Root {
+    pub(crate) fn last_gc_root(self) -> GcRootIndex {
         // SAFETY: the Lua thread is alive for `'v`.
-        Root(unsafe { ffi::sandbox_kept_count(self.0) })
+        GcRootIndex(unsafe { ffi::sandbox_kept_count(self.0) })
     }
 
-    pub(crate) fn unroot_after(self, last: Root) {
-        // SAFETY: a live thread. Nothing is freed before `'v` ends.
+    pub(crate) fn release_gc_roots_after(self, last: GcRootIndex) {
+        // SAFETY: the Lua thread is alive, and the unrooted values are not freed before `'v` ends.
         unsafe { ffi::sandbox_forget(self.0, last.0) }
     }
 }

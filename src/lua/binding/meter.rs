@@ -3,7 +3,7 @@
 use std::ffi::c_void;
 
 use super::{ExitStatus, ffi};
-use crate::LimitIncrease;
+use crate::ScriptLimitIncrease;
 
 /// Charges the running script, which may suspend it.
 ///
@@ -21,17 +21,17 @@ pub(crate) fn charge_lookup() {
     ffi::sandbox_charge_lookup();
 }
 
-pub(crate) fn raise_limits(credit: LimitIncrease) {
-    ffi::sandbox_extend(credit.work, credit.memory);
+pub(crate) fn increase_script_limits(credit: ScriptLimitIncrease) {
+    ffi::sandbox_extend(credit.extra_instructions, credit.extra_memory);
 }
 
-pub(crate) fn current_reading() -> ffi::MeterReading {
+pub(crate) fn read_meter() -> ffi::MeterReading {
     let mut reading = ffi::MeterReading::default();
     ffi::sandbox_read_meter(&mut reading);
     reading
 }
 
-/// Runs a library function's `work`, which may yield. The thread's Lua meter is saved while other scripts use it.
+/// Runs `work`, which may pause to let other scripts run. This script's usage counters are saved across a pause.
 #[inline]
 pub(crate) fn run_suspendable<T>(work: impl FnOnce() -> T) -> T {
     sunstar_meter::with_pause_hook(&with_meter_saved, work)
@@ -42,6 +42,6 @@ fn with_meter_saved(pause: &dyn Fn()) {
         // SAFETY: `pause` points to the argument of `with_meter_saved`, which is still running.
         unsafe { (*pause.cast::<&dyn Fn()>())() }
     }
-    // SAFETY: `invoke_closure` gets the pointer that it expects. A pause never unwinds.
+    // SAFETY: `invoke_closure` gets the pointer to `&dyn Fn()` that it expects, and the `pause` closure never unwinds.
     unsafe { ffi::sandbox_put_aside(invoke_closure, (&raw const pause).cast()) }
 }

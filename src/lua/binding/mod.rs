@@ -10,7 +10,7 @@
 //! - **No panic passes through Lua.** It stops the script, and is resumed after the script's call has returned.
 //!
 //! The types leave two things to the rest of the crate. A value goes only to the state that made it, which holds because an
-//! interpreter has one state. And a native reports as many results as it has pushed, which `Meter::push_results` sees to.
+//! interpreter has one state. And a native reports as many results as it has pushed, which `MeteredHeap::push_results` sees to.
 #![expect(unsafe_code, reason = "calls C and reads its values")]
 
 mod allocator;
@@ -24,8 +24,8 @@ use std::ffi::{CStr, c_int};
 use std::mem::MaybeUninit;
 
 use allocator::Allocator;
-pub(crate) use callbacks::{NativeFunctions, NativeResult, NativeStatus, ResultCount};
-pub(crate) use heap::{Heap, Root};
+pub(crate) use callbacks::{NativeCallStatus, NativeFunctions, NativeResult, ReturnValueCount};
+pub(crate) use heap::{GcRootIndex, Heap};
 pub(crate) use value::{LuaString, Table, Value};
 
 use crate::number;
@@ -35,8 +35,8 @@ pub(crate) struct State {
     main: *mut ffi::Thread,
     /// The state's allocator, owned by this struct. Lua holds the same pointer.
     allocator: *mut Allocator,
-    /// During a run: the last value that was rooted before the run began.
-    last_root_before_run: Option<Root>,
+    /// While a script runs: the last value that was protected from garbage collection (rooted) before it started.
+    last_gc_root_before_script: Option<GcRootIndex>,
 }
 
 /// The limits and metering rules of one script run.
@@ -51,7 +51,7 @@ pub(crate) struct ScriptBudget {
 pub(crate) enum ExitStatus {
     Returned,
     Failed,
-    OutOfWork,
+    OutOfInstructions,
     OutOfMemory,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct RunOutcome<'v> {
 }
 
 /// The tables of a run's keys and arguments.
-pub(crate) type KeysAndArgs = [Root; 2];
+pub(crate) type KeysAndArgs = [GcRootIndex; 2];
 
 impl State {
     /// Opens a Lua state. With `collects_garbage`, it also collects while a script runs (`vm/garbage.c`).
@@ -75,11 +75,11 @@ impl State {
         let main = unsafe {
             ffi::sandbox_open(allocate, allocator.cast(), callbacks, collects_garbage.into())
         };
-        Self { main, allocator, last_root_before_run: None }
+        Self { main, allocator, last_gc_root_before_script: None }
     }
 
     pub(crate) const fn heap(&self) -> Heap<'_> {
-        // SAFETY: every method that runs a script or collects garbage takes `&mut self`.
+        // SAFETY: while `self` is borrowed, no script or garbage collection can run, since both need `&mut self`.
         unsafe { Heap::new(self.main) }
     }
 
@@ -101,14 +101,14 @@ impl State {
         &mut self,
         budget: ScriptBudget,
         natives: &mut dyn NativeFunctions,
-        chunk: Root,
-        globals: Root,
+        chunk: GcRootIndex,
+        globals: GcRootIndex,
         input: KeysAndArgs,
     ) -> RunOutcome<'_> {
         let (budget, input) = (budget.into(), input.map(|it| it.0));
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
-            callbacks::with_natives(natives, |natives| unsafe {
+            callbacks::with_native_functions(natives, |natives| unsafe {
                 ffi::sandbox_eval(main, &budget, natives, chunk.0, globals.0, &input, out);
             });
         })
@@ -119,13 +119,13 @@ impl State {
         &mut self,
         budget: ScriptBudget,
         natives: &mut dyn NativeFunctions,
-        chunk: Root,
-        globals: Root,
-        proxy: Root,
+        chunk: GcRootIndex,
+        globals: GcRootIndex,
+        proxy: GcRootIndex,
     ) -> RunOutcome<'_> {
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
-            callbacks::with_natives(natives, |natives| unsafe {
+            callbacks::with_native_functions(natives, |natives| unsafe {
                 ffi::sandbox_load(main, &budget.into(), natives, chunk.0, proxy.0, globals.0, out);
             });
         })
@@ -135,13 +135,13 @@ impl State {
     pub(crate) fn invoke(
         &mut self,
         natives: &mut dyn NativeFunctions,
-        function: Root,
-        globals: Root,
+        function: GcRootIndex,
+        globals: GcRootIndex,
         input: KeysAndArgs,
     ) -> RunOutcome<'_> {
         self.call_metered(|main, out| {
             // SAFETY: the call is protected, and checks the types of the rooted values.
-            callbacks::with_natives(natives, |natives| unsafe {
+            callbacks::with_native_functions(natives, |natives| unsafe {
                 let roots = input.map(|it| it.0);
                 ffi::sandbox_invoke(main, natives, function.0, globals.0, &roots, out);
             });
@@ -150,13 +150,13 @@ impl State {
 
     fn call_metered(
         &mut self,
-        call: impl FnOnce(*mut ffi::Thread, *mut ffi::Outcome),
+        call: impl FnOnce(*mut ffi::Thread, *mut ffi::RawRunOutcome),
     ) -> RunOutcome<'_> {
         let mut outcome = MaybeUninit::uninit();
         call(self.main, outcome.as_mut_ptr());
-        // SAFETY: each metered call writes its outcome, whose objects stay until the state is borrowed mutably again.
+        // SAFETY: `call` always initializes `outcome`, and its Lua objects live until `self` is next borrowed mutably.
         unsafe {
-            let ffi::Outcome { value, error_position: position, exit_status: ending } =
+            let ffi::RawRunOutcome { value, error_position: position, exit_status: ending } =
                 outcome.assume_init();
             let error_position = (!position.is_null()).then(|| LuaString::new(position));
             let exit_status = ExitStatus::from_code(ending);
@@ -166,16 +166,17 @@ impl State {
 
     /// Starts a generation: objects created or rooted from now on belong to one run (`vm/generation.c`). Every older
     /// table that the run can reach must be frozen.
-    pub(crate) fn begin_generation(&mut self) {
-        self.last_root_before_run = Some(self.heap().last_root());
+    pub(crate) fn begin_gc_generation(&mut self) {
+        self.last_gc_root_before_script = Some(self.heap().last_gc_root());
         // SAFETY: the state is open.
         unsafe { ffi::sandbox_begin_generation(self.main) }
     }
 
-    /// Lets the current script run's Lua values, if any, be collected. With `frees`, frees its objects immediately.
-    pub(crate) fn end_generation(&mut self, frees: bool) {
-        if let Some(last_old) = self.last_root_before_run.take() {
-            // SAFETY: no value is borrowed. Older tables are frozen, so only the registry refers to the run's objects.
+    /// Ends the current script run, if any, making its Lua values garbage. If `frees` is set, frees them at once.
+    pub(crate) fn end_gc_generation(&mut self, frees: bool) {
+        if let Some(last_old) = self.last_gc_root_before_script.take() {
+            // SAFETY: Rust borrows no Lua value. Tables from before this script run are read-only, so only the Lua
+            // registry can still refer to the objects that the run created.
             unsafe { ffi::sandbox_end_generation(self.main, last_old.0, frees.into()) }
         }
     }
@@ -215,7 +216,7 @@ impl Drop for State {
 impl From<ScriptBudget> for ffi::RunLimits {
     fn from(ScriptBudget { instructions, memory, meters_all_bytes }: ScriptBudget) -> Self {
         let work = number::to_i64(number::count_to_f64(instructions));
-        Self { work, memory, meters_all_bytes: meters_all_bytes.into() }
+        Self { instructions: work, memory, meters_all_bytes: meters_all_bytes.into() }
     }
 }
 
@@ -225,7 +226,7 @@ impl ExitStatus {
         match number {
             0 => Self::Returned,
             1 => Self::Failed,
-            2 => Self::OutOfWork,
+            2 => Self::OutOfInstructions,
             _ => Self::OutOfMemory,
         }
     }

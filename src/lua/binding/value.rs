@@ -15,8 +15,8 @@ pub(crate) enum Value<'v> {
     Number(f64),
     String(LuaString<'v>),
     Table(Table<'v>),
-    Function(OpaqueObject<'v>),
-    Coroutine(OpaqueObject<'v>),
+    Function(FunctionOrCoroutine<'v>),
+    Coroutine(FunctionOrCoroutine<'v>),
 }
 
 #[derive(Clone, Copy)]
@@ -24,11 +24,11 @@ pub(crate) struct LuaString<'v>(pub(super) *mut ffi::StringHeader, PhantomData<&
 
 /// A Lua table. All access is raw, and Lua charges the running script for the steps of a lookup.
 #[derive(Clone, Copy)]
-pub(crate) struct Table<'v>(pub(super) *mut ffi::Object, PhantomData<&'v ()>);
+pub(crate) struct Table<'v>(pub(super) *mut ffi::LuaHeapObject, PhantomData<&'v ()>);
 
 /// A Lua function or coroutine, which Rust code passes around but never inspects.
 #[derive(Clone, Copy)]
-pub(crate) struct OpaqueObject<'v>(*mut ffi::Object, PhantomData<&'v ()>);
+pub(crate) struct FunctionOrCoroutine<'v>(*mut ffi::LuaHeapObject, PhantomData<&'v ()>);
 
 impl Value<'_> {
     /// Returns the value's type name, like Lua's `type`.
@@ -53,6 +53,7 @@ impl Value<'_> {
     /// Lua has written the value, and its object lives as long as the result.
     #[inline]
     pub(super) unsafe fn read(TValue { content, tag }: TValue) -> Self {
+        let opaque = |object| FunctionOrCoroutine(object, PhantomData);
         // SAFETY: the tag says which field Lua has written.
         unsafe {
             match tag {
@@ -62,8 +63,8 @@ impl Value<'_> {
                 tag::TYPE_NIL => Self::Nil,
                 tag::TYPE_BOOLEAN => Self::Boolean(content.boolean != 0),
                 tag::TYPE_LIGHT_USERDATA => Self::Null,
-                tag::TYPE_FUNCTION => Self::Function(OpaqueObject(content.object, PhantomData)),
-                tag::TYPE_THREAD => Self::Coroutine(OpaqueObject(content.object, PhantomData)),
+                tag::TYPE_FUNCTION => Self::Function(opaque(content.object)),
+                tag::TYPE_THREAD => Self::Coroutine(opaque(content.object)),
                 _ => unreachable!("no script has a value with the tag {tag}"),
             }
         }
@@ -103,7 +104,7 @@ impl<'v> LuaString<'v> {
     /// Converts the string to a number as Lua does for arithmetic.
     pub(crate) fn to_number(self) -> Option<f64> {
         let mut number = 0.0;
-        // SAFETY: the string is alive, and the meter is off while Rust runs, so nothing is raised.
+        // SAFETY: the string is alive. No Lua error can be raised, because limits are not enforced while Rust code runs.
         (unsafe { ffi::sandbox_to_number(self.0, &mut number) } != 0).then_some(number)
     }
 }
@@ -111,7 +112,7 @@ impl<'v> LuaString<'v> {
 impl<'v> Table<'v> {
     /// # Safety
     /// The table lives for `'v`.
-    pub(super) const unsafe fn new(object: *mut ffi::Object) -> Self {
+    pub(super) const unsafe fn new(object: *mut ffi::LuaHeapObject) -> Self {
         Self(object, PhantomData)
     }
 

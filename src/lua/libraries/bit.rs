@@ -1,7 +1,7 @@
 //! `bit`: operations on 32-bit integers, with signed results.
 
 use super::{FunctionTable, LibraryState};
-use crate::binding::{ResultCount, Value};
+use crate::binding::{ReturnValueCount, Value};
 use crate::native::{Arguments, Result};
 use crate::number;
 
@@ -40,9 +40,9 @@ fn to_hex(_: &mut LibraryState, args: Arguments) -> Result {
 /// Converts an argument to 32 bits. Adding 2^52 + 2^51 rounds it and leaves it, modulo 2^32, in the low bits.
 #[expect(clippy::cast_possible_truncation, reason = "takes the low bits")]
 fn to_i32(args: Arguments, index: usize) -> Result<i32> {
-    Ok(number::to_f64_bits(args.number_at(index)? + 6_755_399_441_055_744.0) as i32)
+    Ok(number::to_canonical_f64_bits(args.number_at(index)? + 6_755_399_441_055_744.0) as i32)
 }
 
-fn return_int32(args: Arguments, word: i32) -> ResultCount {
+fn return_int32(args: Arguments, word: i32) -> ReturnValueCount {
     args.set_result(Value::Number(word.into()))
 }

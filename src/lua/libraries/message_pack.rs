@@ -2,7 +2,7 @@
 
 use super::{FunctionTable, LibraryState};
 use crate::binding::{Table, Value};
-use crate::native::{Arguments, Meter, RETURN_VALUES_MAX, Result, check_argument};
+use crate::native::{Arguments, MeteredHeap, RETURN_VALUES_MAX, Result, check_argument};
 use crate::number;
 
 pub(super) const FUNCTIONS: FunctionTable = &[
@@ -25,7 +25,7 @@ fn pack(_: &mut LibraryState, args: Arguments) -> Result {
 }
 
 struct Packer<'a> {
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     out: Vec<u8>,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Packer<'a> {
                     Ok(size) => self.out.extend([0xd9, size]),
                     Err(_) => self.write_size_header(0xa0, 0xda, text.len()),
                 }
-                self.meter.append(&mut self.out, text)?;
+                self.meter.charge_and_append(&mut self.out, text)?;
             }
             Value::Table(table) if depth < PACK_DEPTH_MAX => self.pack_table(table, depth + 1)?,
             _ => self.out.push(0xc0),
@@ -56,7 +56,7 @@ impl<'a> Packer<'a> {
         if number::max_array_index(&entries) == Some(size) {
             self.write_size_header(0x90, 0xdc, size);
             return (1..=size).try_for_each(|index| {
-                self.pack_value(self.meter.get_element(table, index)?, depth)
+                self.pack_value(self.meter.get_table_element(table, index)?, depth)
             });
         }
         self.write_size_header(0x80, 0xde, size);
@@ -72,7 +72,7 @@ impl<'a> Packer<'a> {
             {
                 self.write_with_marker(0xca, single.into(), 4);
             } else {
-                self.write_with_marker(0xcb, number::to_f64_bits(number), 8);
+                self.write_with_marker(0xcb, number::to_canonical_f64_bits(number), 8);
             };
         };
         let (marker, size) = match integer {
@@ -109,10 +109,9 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
     let data = args.string_at(0)?;
     let size = data.len();
     let (Ok(limit), Ok(offset)) = (usize::try_from(limit), usize::try_from(offset)) else {
-        return Err(format!(
-            "Invalid request to unpack with offset of {offset} and limit of {size}."
-        )
-        .into());
+        let text =
+            format!("Invalid request to unpack with offset of {offset} and limit of {size}.");
+        return Err(text.into());
     };
     let beyond = || format!("Start offset {offset} greater than input length {size}.");
     let mut unpacker = Unpacker { meter: args.meter, rest: data.get(offset..).ok_or_else(beyond)? };
@@ -130,12 +129,12 @@ fn unpack(args: Arguments, limit: i32, offset: i32) -> Result {
 }
 
 struct Unpacker<'a> {
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     rest: &'a [u8],
 }
 
 /// A table that is being filled. A map's keys and values count separately.
-struct PartialTable<'a> {
+struct PartlyUnpackedTable<'a> {
     table: Table<'a>,
     is_map: bool,
     size: usize,
@@ -146,7 +145,7 @@ struct PartialTable<'a> {
 impl<'a> Unpacker<'a> {
     /// Decodes one value iteratively, because untrusted input controls the nesting depth.
     fn unpack_value(&mut self) -> Result<Value<'a>> {
-        let mut open: Vec<PartialTable> = Vec::new();
+        let mut open: Vec<PartlyUnpackedTable> = Vec::new();
         loop {
             let value = match open.pop_if(|last| last.filled_count == last.size) {
                 Some(full) => Some(Value::Table(full.table)),
@@ -156,17 +155,20 @@ impl<'a> Unpacker<'a> {
             let Some(parent) = open.last_mut() else { return Ok(value) };
             parent.filled_count += 1;
             if !parent.is_map {
-                self.meter.set_element(parent.table, parent.filled_count, value)?;
+                self.meter.set_table_element(parent.table, parent.filled_count, value)?;
             } else if parent.filled_count % 2 == 1 {
                 parent.key = value;
             } else {
-                self.meter.set_entry(parent.table, parent.key, value)?;
+                self.meter.set_table_entry(parent.table, parent.key, value)?;
             }
         }
     }
 
     /// Reads a scalar, or opens a table.
-    fn unpack_item(&mut self, open: &mut Vec<PartialTable<'a>>) -> Result<Option<Value<'a>>> {
+    fn unpack_item(
+        &mut self,
+        open: &mut Vec<PartlyUnpackedTable<'a>>,
+    ) -> Result<Option<Value<'a>>> {
         self.meter.charge(8, 0)?;
         let marker = self.take(1)?[0];
         let (is_map, size) = match marker {
@@ -177,7 +179,7 @@ impl<'a> Unpacker<'a> {
         self.meter.charge(0, 128)?;
         let size = if is_map { 2 * size } else { size };
         let table = self.meter.new_table()?;
-        open.push(PartialTable { table, is_map, size, filled_count: 0, key: Value::Nil });
+        open.push(PartlyUnpackedTable { table, is_map, size, filled_count: 0, key: Value::Nil });
         Ok(None)
     }
 

@@ -15,7 +15,7 @@ mod structs;
 
 use crate::Host;
 use crate::binding::{self, Heap, NativeResult, Table, Value};
-use crate::native::{Arguments, CostModel, Meter, Result};
+use crate::native::{Arguments, CostModel, MeteredHeap, Result};
 
 type FunctionTable = &'static [(&'static str, fn(&mut LibraryState, Arguments) -> Result)];
 
@@ -40,7 +40,7 @@ const LIBRARIES: [FunctionTable; 10] = [
     math::FUNCTIONS,
     message_pack::FUNCTIONS,
     redis::FUNCTIONS,
-    redis::EVAL_FUNCTIONS,
+    redis::EVAL_ONLY_FUNCTIONS,
     &[("log", redis::log), ("register_function", registry::register)],
     string::FUNCTIONS,
     structs::FUNCTIONS,
@@ -111,7 +111,7 @@ impl<'a> LibraryState<'a> {
 impl binding::NativeFunctions for LibraryState<'_> {
     /// Dispatches to the library function that [`install_library`] registered as `number`.
     fn call<'v>(&mut self, heap: Heap<'v>, number: usize, values: &[Value<'v>]) -> NativeResult {
-        let meter = &Meter::new(heap, self.cost_model);
+        let meter = &MeteredHeap::new(heap, self.cost_model);
         self.json_instance = number >> 16;
         let function = LIBRARIES[number >> 8 & 0xff][number & 0xff].1;
         meter.finish_call(function(self, Arguments { values, meter }))
@@ -124,7 +124,7 @@ pub(crate) fn install_library<'v>(
     group: LibraryKind,
     instance: usize,
 ) {
-    let set = |name: &str, value| heap.set(table, heap.string_value(name), value);
+    let set = |name: &str, value| heap.set_table_entry(table, heap.string_value(name), value);
     for (index, (name, _)) in LIBRARIES[group as usize].iter().enumerate() {
         set(name, heap.native_function(instance << 16 | (group as usize) << 8 | index));
     }

@@ -2,7 +2,7 @@
 
 use super::{CallBuffers, FunctionTable, LibraryState};
 use crate::binding::{Value, meter};
-use crate::native::{Arguments, Error, Meter, Result, until_nul};
+use crate::native::{Arguments, Error, MeteredHeap, Result, until_nul};
 use crate::{number, reply};
 
 pub(super) const FUNCTIONS: FunctionTable = &[
@@ -18,7 +18,7 @@ pub(super) const FUNCTIONS: FunctionTable = &[
 ];
 
 /// The `redis` functions that only `EVAL` scripts have, not function libraries.
-pub(super) const EVAL_FUNCTIONS: FunctionTable = &[
+pub(super) const EVAL_ONLY_FUNCTIONS: FunctionTable = &[
     ("breakpoint", |_, args| Ok(args.set_result(Value::Boolean(false)))),
     ("debug", |_, args| Ok(args.meter.push_results([]))),
     ("replicate_commands", |_, args| Ok(args.set_result(Value::Boolean(true)))),
@@ -28,10 +28,10 @@ pub(super) const EVAL_FUNCTIONS: FunctionTable = &[
 const BUFFER_CAPACITY_MAX: usize = 1 << 20;
 
 /// The number of a command's arguments that fit on the stack; more are heap-allocated.
-const INLINE_ARGUMENTS: usize = 12;
+const ARGUMENTS_ON_STACK: usize = 12;
 
 const LOG_MESSAGE_MAX: usize = 1024;
-const NO_HOST_ERROR: &str = "commands cannot be called while a library loads";
+const CALL_DURING_LOAD_ERROR: &str = "commands cannot be called while a library loads";
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
 
 /// Returns the error that the functions of `redis` raise.
@@ -40,10 +40,10 @@ pub(super) fn error(message: &str) -> Error {
 }
 
 fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
-    let host = run.host.as_mut().ok_or(NO_HOST_ERROR)?;
+    let host = run.host.as_mut().ok_or(CALL_DURING_LOAD_ERROR)?;
     let CallBuffers { argument_text, reply } = run.buffers;
     reply.clear();
-    let work = with_command(args, argument_text, |command| match args.values[0] {
+    let work = with_command_args(args, argument_text, |command| match args.values[0] {
         Value::String(name) => host.call_as(name.bytes(), command, reply),
         _ => host.call(command, reply),
     })?;
@@ -51,13 +51,16 @@ fn call(run: &mut LibraryState, args: Arguments, raises: bool) -> Result {
     if run.cost_model.collects_garbage
         && let Some(credit) = host.take_credit()
     {
-        meter::raise_limits(credit);
-        run.instruction_limit += credit.work;
+        meter::increase_script_limits(credit);
+        run.instruction_limit += credit.extra_instructions;
     }
     let value = reply::decode(args.meter, reply, run.is_resp3)?;
     let has_failed = reply.starts_with(b"-");
     run.buffers.clear(BUFFER_CAPACITY_MAX);
-    if raises && has_failed { Err(args.meter.throw(value)) } else { Ok(args.set_result(value)) }
+    if raises && has_failed {
+        return Err(args.meter.throw_error(value));
+    }
+    Ok(args.set_result(value))
 }
 
 fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
@@ -68,27 +71,29 @@ fn pcall(run: &mut LibraryState, args: Arguments) -> Result {
 }
 
 fn acl_check(run: &mut LibraryState, args: Arguments) -> Result {
-    let host = run.host.as_mut().ok_or(NO_HOST_ERROR)?;
+    let host = run.host.as_mut().ok_or(CALL_DURING_LOAD_ERROR)?;
     args.meter.charge(200, 0)?;
     let is_permitted =
-        with_command(args, &mut run.buffers.argument_text, |command| host.permits(command))?;
+        with_command_args(args, &mut run.buffers.argument_text, |command| host.permits(command))?;
     Ok(args.set_result(Value::Boolean(is_permitted.map_err(Error::Redis)?)))
 }
 
-/// Passes the arguments to `host` as a command. They count as memory, because the host may store them.
-fn with_command<T>(
+/// Calls `host` with the Lua arguments as a Redis command. They count against the script's memory limit, because the
+/// command may store them.
+fn with_command_args<T>(
     args: Arguments,
     words: &mut Vec<u8>,
     host: impl FnOnce(&[&[u8]]) -> T,
 ) -> Result<T> {
     let count = args.values.len();
     args.meter.charge(20 + 5 * count, 0)?;
-    let (mut few, mut many) = ([&[][..]; INLINE_ARGUMENTS], Vec::new());
+    let (mut few, mut many) = ([&[][..]; ARGUMENTS_ON_STACK], Vec::new());
     let command = few.get_mut(..count).unwrap_or_else(|| {
         many.resize(count, &[][..]);
         &mut many
     });
-    // Strings are borrowed from Lua. Numbers are formatted into `words`, and borrowed once that stops reallocating.
+    // Strings are borrowed from Lua. Numbers are formatted into `words`, which may reallocate, so they are borrowed
+    // only after all are written.
     words.clear();
     for (word, value) in command.iter_mut().zip(args.values) {
         match *value {
@@ -120,11 +125,11 @@ fn with_command<T>(
 }
 
 /// Appends the length of the number's text in one byte, and the text.
-fn push_number(meter: &Meter, words: &mut Vec<u8>, number: f64) -> Result<()> {
+fn push_number(meter: &MeteredHeap, words: &mut Vec<u8>, number: f64) -> Result<()> {
     meter.charge(number::format_cost(number), 0)?;
     let mut push = |text: &[u8]| {
         words.push(text.len().try_into().expect("a double has 17 digits"));
-        meter.append(words, text)
+        meter.charge_and_append(words, text)
     };
     // Adding zero turns -0 into 0.
     match number::format_small_integer(number + 0.0) {
@@ -157,7 +162,7 @@ pub(super) fn log(run: &mut LibraryState, args: Arguments) -> Result {
     args.meter.charge(if level < 2 { 500 } else { 5000 }, 0)?;
     let mut line = Vec::new();
     for &value in &args.values[1..] {
-        if let Some(word) = args.meter.to_text(value)? {
+        if let Some(word) = args.meter.coerce_to_string(value)? {
             line.extend(word.iter().chain(b" ").take(LOG_MESSAGE_MAX - line.len()));
         }
     }
@@ -181,9 +186,8 @@ fn set_replication(_: &mut LibraryState, args: Arguments) -> Result {
         return Err(error("redis.set_repl() requires one argument."));
     }
     if !(0..=3).contains(&args.int_at(0).unwrap_or(0)) {
-        return Err(error(
-            "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
-        ));
+        let text = "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
+        return Err(error(text));
     }
     Ok(args.meter.push_results([]))
 }
@@ -201,7 +205,7 @@ fn set_protocol(run: &mut LibraryState, args: Arguments) -> Result {
 
 fn sha1(_: &mut LibraryState, args: Arguments) -> Result {
     let &[value] = args.values else { return Err(error("wrong number of arguments")) };
-    let bytes = args.meter.to_text(value)?.unwrap_or_default();
+    let bytes = args.meter.coerce_to_string(value)?.unwrap_or_default();
     args.meter.charge(100 + bytes.len(), 0)?;
     let mut digest = sha1_smol::Sha1::new();
     // The script has already paid for the hashing, but a long input must still yield so as not to block the core.

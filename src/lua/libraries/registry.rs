@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::LibraryState;
 use super::redis::error;
-use crate::binding::{Root, Table, Value};
-use crate::native::{Arguments, Error, Meter, Result};
+use crate::binding::{GcRootIndex, Table, Value};
+use crate::native::{Arguments, Error, MeteredHeap, Result};
 use crate::{Flags, Function, shebang};
 
-type RegisteredFunction = (Function, Root);
+type RegisteredFunction = (Function, GcRootIndex);
 
 /// The functions that a library's top level has registered.
 #[derive(Default)]
@@ -16,12 +16,12 @@ pub(crate) struct Registry {
     /// The registered functions by lowercase name.
     functions: BTreeMap<Vec<u8>, RegisteredFunction>,
     /// Whether the library's top level has finished, so no more functions may be registered.
-    is_closed: bool,
+    is_registration_closed: bool,
 }
 
 impl Registry {
     pub(crate) fn close(&mut self) -> impl Iterator<Item = RegisteredFunction> {
-        self.is_closed = true;
+        self.is_registration_closed = true;
         std::mem::take(&mut self.functions).into_values()
     }
 
@@ -33,7 +33,7 @@ impl Registry {
 }
 
 pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
-    if run.registry.is_closed {
+    if run.registry.is_registration_closed {
         return Err(error("redis.register_function can only be called on FUNCTION LOAD command"));
     }
     args.meter.charge(100, 256)?;
@@ -54,7 +54,7 @@ pub(super) fn register(run: &mut LibraryState, args: Arguments) -> Result {
 }
 
 fn parse_positional<'v>(
-    meter: &Meter<'v>,
+    meter: &MeteredHeap<'v>,
     name: Value<'v>,
     callback: Value<'v>,
 ) -> Result<RegisteredFunction> {
@@ -65,10 +65,10 @@ fn parse_positional<'v>(
     };
     let name = String::from_utf8_lossy(&name).into_owned();
     let function = Function { name, description: None, flags: Flags::with_shebang() };
-    Ok((function, meter.heap.root(callback)))
+    Ok((function, meter.heap.add_gc_root(callback)))
 }
 
-fn parse_named_args<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
+fn parse_named_args<'v>(meter: &MeteredHeap<'v>, table: Table<'v>) -> Result<RegisteredFunction> {
     const BAD_KEY: &str = "named argument key given to redis.register_function is not a string";
     const BAD_NAME: &str =
         "function_name argument given to redis.register_function must be a string";
@@ -83,7 +83,7 @@ fn parse_named_args<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<Registere
             b"function_name" => name = Some(require_string(meter, value, BAD_NAME)?),
             b"description" => description = Some(require_string(meter, value, BAD_DESCRIPTION)?),
             b"callback" if matches!(value, Value::Function(_)) => {
-                callback = Some(meter.heap.root(value));
+                callback = Some(meter.heap.add_gc_root(value));
             }
             b"callback" => return Err(error(BAD_CALLBACK)),
             b"flags" => flags = read_flags(meter, value)?,
@@ -95,7 +95,7 @@ fn parse_named_args<'v>(meter: &Meter<'v>, table: Table<'v>) -> Result<Registere
     Ok((Function { name, description, flags }, callback.ok_or_else(|| missing("callback"))?))
 }
 
-fn read_flags<'v>(meter: &Meter<'v>, names: Value<'v>) -> Result<Flags> {
+fn read_flags<'v>(meter: &MeteredHeap<'v>, names: Value<'v>) -> Result<Flags> {
     const UNKNOWN_FLAG: &str = "unknown flag given";
     let Value::Table(names) = names else {
         return Err(error(
@@ -110,8 +110,8 @@ fn read_flags<'v>(meter: &Meter<'v>, names: Value<'v>) -> Result<Flags> {
     Ok(flags)
 }
 
-fn require_string<'v>(meter: &Meter<'v>, value: Value<'v>, otherwise: &str) -> Result<Vec<u8>> {
-    let bytes = meter.to_text(value)?.ok_or_else(|| error(otherwise))?;
+fn require_string<'v>(meter: &MeteredHeap<'v>, value: Value<'v>, message: &str) -> Result<Vec<u8>> {
+    let bytes = meter.coerce_to_string(value)?.ok_or_else(|| error(message))?;
     meter.charge(30 + bytes.len(), 2 * bytes.len())?;
     Ok(bytes.to_vec())
 }

@@ -24,7 +24,8 @@ fn format(_: &mut LibraryState, args: Arguments) -> Result {
         index += 1;
         check_argument(index < args.values.len(), index, "no value")?;
         args.meter.charge(40, 0)?;
-        args.meter.append(&mut out, &FormatSpec::parse(&mut rest)?.apply(args, index)?)?;
+        args.meter
+            .charge_and_append(&mut out, &FormatSpec::parse(&mut rest)?.apply(args, index)?)?;
     }
     Ok(args.set_result(args.meter.new_string(out)?))
 }

@@ -27,7 +27,7 @@ impl Field {
     fn encode(&self, number: f64) -> Vec<u8> {
         let bits = match self.format_char {
             b'f' => number::to_f32_bits(number).into(),
-            b'd' => number::to_f64_bits(number),
+            b'd' => number::to_canonical_f64_bits(number),
             _ => number::to_u64(number),
         };
         let mut bytes = bits.to_le_bytes().to_vec();
@@ -67,8 +67,8 @@ fn pack(_: &mut LibraryState, args: Arguments) -> Result {
             b'c' | b's' => {
                 let text = args.string_at(index)?;
                 check_argument(text.len() >= field.size, index + 1, "string too short")?;
-                args.meter
-                    .append(&mut out, if field.size == 0 { text } else { &text[..field.size] })?;
+                let text = if field.size == 0 { text } else { &text[..field.size] };
+                args.meter.charge_and_append(&mut out, text)?;
                 out.extend((field.format_char == b's').then_some(0));
             }
             _ => out.extend(field.encode(args.number_at(index)?)),

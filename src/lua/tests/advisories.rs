@@ -1,6 +1,6 @@
 //! Runs the exploit inputs of `vm/ADVISORIES.md` in the interpreters of every cluster version.
 
-use super::{Case, DEFAULT_LIMITS, Interpreter, Limits, MockHost, escape_reply};
+use super::{Case, DEFAULT_LIMITS, Interpreter, Limits, run_case};
 
 /// Each case's CVE number, its script, and a substring of the expected reply.
 const CVE_CASES: &[(&str, &str, &str)] = &[
@@ -43,7 +43,7 @@ const CVE_CASES: &[(&str, &str, &str)] = &[
 
 fn run_script(source: &str, collects_garbage: bool) -> String {
     let mut interpreter = Interpreter::new(Limits { collects_garbage, ..DEFAULT_LIMITS });
-    escape_reply(&Case::script(source).run(&mut interpreter, &mut MockHost::default()))
+    run_case(&Case::script(source), &mut interpreter)
 }
 
 #[test]
@@ -80,7 +80,8 @@ fn surplus_values_of_a_loop_show_no_stale_register() {
     }
 }
 
-/// The constructor's last batch number, 16,387, has the same encoding as an instruction that sets register 0 to nil.
+/// Lua stores a long table constructor's batch number as a raw word in the bytecode. 16,387 looks like an instruction
+/// that sets register 0 to nil, so the compiler must not merge the next nil assignment into it.
 #[test]
 fn a_long_constructor_is_not_merged_with_a_nil() {
     let source = "local text = 'local t, absent = {' .. ('1,'):rep(50 * 16387) .. '} return #t'

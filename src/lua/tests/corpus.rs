@@ -6,13 +6,13 @@ use std::fmt::Write;
 use expect_test::expect_file;
 
 use super::{Case, DEFAULT_LIMITS, Interpreter, Limits, MockHost, escape_reply};
-use crate::{Host, LimitIncrease};
+use crate::{Host, ScriptLimitIncrease};
 
-/// A mock host that also returns any reply that the script dictates (`RAW`), and raises its limits (`CREDIT`).
+/// A mock server with two test commands: `RAW` replies with its argument, and `CREDIT` raises the script's limits.
 #[derive(Default)]
 struct ScriptableHost {
     fixture: MockHost,
-    limit_increase: Option<LimitIncrease>,
+    pending_script_limit_raise: Option<ScriptLimitIncrease>,
 }
 
 impl Host for ScriptableHost {
@@ -20,7 +20,8 @@ impl Host for ScriptableHost {
         let response: &[u8] = match args[0] {
             b"RAW" => args[1],
             b"CREDIT" => {
-                self.limit_increase = Some(LimitIncrease { work: 3_000, memory: 20_000 });
+                self.pending_script_limit_raise =
+                    Some(ScriptLimitIncrease { extra_instructions: 3_000, extra_memory: 20_000 });
                 b":1\r\n"
             }
             name if !(3..=8).contains(&name.len()) => b"-ERR unknown\r\n",
@@ -35,8 +36,8 @@ impl Host for ScriptableHost {
         self.fixture.permits(args)
     }
 
-    fn take_credit(&mut self) -> Option<LimitIncrease> {
-        self.limit_increase.take()
+    fn take_credit(&mut self) -> Option<ScriptLimitIncrease> {
+        self.pending_script_limit_raise.take()
     }
 
     fn meters_all_bytes(&self) -> bool {
@@ -55,19 +56,19 @@ fn run_case(case: &Case, interpreter: &mut Interpreter, limits: Limits) -> (u64,
     sunstar_meter::begin_call(u64::MAX);
     let reply = escape_reply(&case.run(interpreter, &mut host));
     let (used, calls) = (sunstar_meter::used(), escape_reply(&host.fixture.calls.join(&b'\n')));
-    (used, format!("{reply} {calls} {used} {:?}", interpreter.last_meter_reading))
+    (used, format!("{reply} {calls} {used} {:?}", interpreter.last_script_meter_reading))
 }
 
-fn as_script_and_function(source: &str) -> [Case; 2] {
+fn script_and_function_cases(source: &str) -> [Case; 2] {
     let library = format!(
         "#!lua name=a\nredis.register_function{{function_name = 'g', callback = function() end, flags = {{'no-writes'}}}}
          redis.register_function('f', function(KEYS, ARGV) {source} end)"
     );
-    [Case::script(source), Case { is_library: true, ..Case::script(&library) }]
+    [Case::script(source), Case::library(&library)]
 }
 
-/// Each recorded line has a script's work in cluster versions 3, 4 and 5, and under garbage collection stress. Each
-/// figure is followed by a digest of the observable behaviour as script and as function, also under tight limits.
+/// Each expected line has a script's instruction count in cluster versions 3, 4 and 5, and under garbage collection
+/// stress. After each count comes a hash of its results as a script and as a function, also under tight limits.
 #[test]
 fn replies_and_charges_match_released_versions() {
     let fourth = Limits { collects_garbage: true, ..DEFAULT_LIMITS };
@@ -75,10 +76,12 @@ fn replies_and_charges_match_released_versions() {
     let tight =
         [(700, 1 << 20), (2_500, 1 << 20), (20_000, 1 << 20), (1 << 20, 3_000), (1 << 20, 40_000)];
     let mut columns = Vec::from([DEFAULT_LIMITS, fourth, fifth].map(|rules| {
-        let tight = tight.map(|(load_work, memory_max)| Limits { load_work, memory_max, ..rules });
+        let limits =
+            |(load_instructions, memory_max)| Limits { load_instructions, memory_max, ..rules };
+        let tight = tight.map(limits);
         [rules].into_iter().chain(tight).map(|it| (Interpreter::new(it), it)).collect::<Vec<_>>()
     }));
-    let generous = Limits { load_work: 1 << 40, ..fifth };
+    let generous = Limits { load_instructions: 1 << 40, ..fifth };
     columns.push(vec![(Interpreter::new(generous), generous)]);
     columns[3][0].0.enable_gc_stress();
 
@@ -87,7 +90,7 @@ fn replies_and_charges_match_released_versions() {
         for column in &mut columns {
             let mut seen = Vec::new();
             for (interpreter, limits) in column {
-                let cases = as_script_and_function(source);
+                let cases = script_and_function_cases(source);
                 seen.extend(cases.map(|case| run_case(&case, interpreter, *limits)));
             }
             let all: String = seen.iter().map(|(_, shown)| &shown[..]).collect();

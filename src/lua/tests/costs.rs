@@ -34,7 +34,7 @@ fn all_bytes_are_charged_from_version_5_on() {
         let case = Case { is_library, ..Case::script(&source) };
         let mut host = MockHost { meters_all_bytes, ..MockHost::default() };
         assert_eq!(escape_reply(&case.run(&mut interpreter, &mut host)), ":1|", "{source}");
-        interpreter.last_meter_reading.0
+        interpreter.last_script_meter_reading.0
     };
     let mut table = String::new();
     for (setup, operation) in MEASURED_OPERATIONS {

@@ -1,8 +1,8 @@
 //! Tests that only live data counts against a script's memory limit, and that collections are otherwise invisible.
 
 use super::{
-    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, escape_reply, eval, invocation,
-    result_to_reply,
+    Case, GC_LIMITS, Interpreter, Limits, MockHost, ScriptInvocation, escape_reply, eval,
+    invocation, result_to_reply, run_case,
 };
 
 /// Scripts that allocate more than `GC_LIMITS` allows but retain little. Each returns 1 if its live data is intact.
@@ -26,7 +26,7 @@ pub(super) const WASTEFUL_SCRIPTS: &[&str] = &[
 ];
 
 fn run_script(source: &str, limits: Limits) -> String {
-    escape_reply(&Case::script(source).run(&mut Interpreter::new(limits), &mut MockHost::default()))
+    run_case(&Case::script(source), &mut Interpreter::new(limits))
 }
 
 #[test]
@@ -66,9 +66,8 @@ fn functions_are_collected_but_not_the_top_level_of_their_library() {
         let source = format!(
             "#!lua name=a\nlocal part = 'x' {top} redis.register_function('f', function() {body} return 1 end)"
         );
-        let (case, limits) = (Case::script(&source), Limits { memory_max: 4 << 20, ..GC_LIMITS });
-        let case = Case { is_library: true, ..case };
-        escape_reply(&case.run(&mut Interpreter::new(limits), &mut MockHost::default()))
+        let limits = Limits { memory_max: 4 << 20, ..GC_LIMITS };
+        run_case(&Case::library(&source), &mut Interpreter::new(limits))
     };
     assert_eq!(library("", waste), ":1|");
     assert!(library(waste, "").contains("4 MiB of memory"));
@@ -95,7 +94,7 @@ fn arguments_raise_the_limit_and_a_reply_counts() {
     let long = vec![b'x'; 5 << 20];
     let run = |source| {
         let invocation =
-            Invocation { args: &[&long], reply_bytes_max: 1 << 30, ..invocation(source) };
+            ScriptInvocation { args: &[&long], reply_bytes_max: 1 << 30, ..invocation(source) };
         result_to_reply(Interpreter::new(GC_LIMITS).run(&invocation, &mut MockHost::default()))
     };
     assert!(run("return redis.call('echo', ARGV[1] .. '!')").ends_with(b"xx!\r\n"));

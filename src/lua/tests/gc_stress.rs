@@ -1,6 +1,6 @@
 //! Tests that garbage collection never frees a live object, whenever it runs (`vm/stress.c`).
 
-use super::{Case, DEFAULT_LIMITS, GC_LIMITS, Interpreter, Limits, MockHost, escape_reply};
+use super::{Case, DEFAULT_LIMITS, GC_LIMITS, Interpreter, Limits, run_case, stress_interpreter};
 
 /// Scripts in which C code holds an object while it calls back into Lua or allocates.
 const CALLBACK_SCRIPTS: &[&str] = &[
@@ -25,21 +25,12 @@ const CALLBACK_SCRIPTS: &[&str] = &[
     "local words = (1 .. ' b c'):gmatch('%' .. 'w') return {words(), {}, words(), #string.dump(function() end)}",
 ];
 
-/// Very high limits, because each stress collection is charged as usual.
+/// Very high limits, because the many forced garbage collections all count against the script's instruction limit.
 const STRESS_LIMITS: Limits =
-    Limits { load_work: 1 << 40, memory_max: DEFAULT_LIMITS.memory_max, ..GC_LIMITS };
+    Limits { load_instructions: 1 << 40, memory_max: DEFAULT_LIMITS.memory_max, ..GC_LIMITS };
 
-fn stress_interpreter() -> Interpreter {
-    let mut interpreter = Interpreter::new(STRESS_LIMITS);
-    interpreter.enable_gc_stress();
-    interpreter
-}
-
-fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
-    escape_reply(&case.run(interpreter, &mut MockHost::default()))
-}
-
-/// CVE-2025-49844: Lua calls a chunk reader again after its first `nil`, and creates the chunk's name in between.
+/// CVE-2025-49844: `load` calls its reader again after the first `nil`. A garbage collection in that call must not free
+/// the chunk's name, which Lua has just created.
 #[test]
 fn chunk_name_survives_collection_during_load() {
     for (name, shown) in [("nil", "(load)"), ("'=cut\\0off'", "cut"), ("'=' .. 1", "1")] {
@@ -48,7 +39,7 @@ fn chunk_name_survives_collection_during_load() {
              local chunk = load(function() calls = calls + 1 return calls == 2 and 'error(0)' or nil end, {name})
              return {{ok = select(2, pcall(chunk))}}"
         );
-        let reply = run_case(&Case::script(&source), &mut stress_interpreter());
+        let reply = run_case(&Case::script(&source), &mut stress_interpreter(STRESS_LIMITS));
         assert_eq!(reply, format!("+{shown}:1: 0|"));
     }
 }
@@ -61,8 +52,7 @@ fn a_function_may_drop_its_keys_and_arguments() {
         for i = 1, 9 do local _ = i .. '' end
         return collectgarbage('count') > 190
     end)";
-    let case = Case { is_library: true, ..Case::script(source) };
-    assert_eq!(run_case(&case, &mut stress_interpreter()), ":1|");
+    assert_eq!(run_case(&Case::library(source), &mut stress_interpreter(STRESS_LIMITS)), ":1|");
 }
 
 fn test_cases() -> impl Iterator<Item = Case> {
@@ -70,7 +60,8 @@ fn test_cases() -> impl Iterator<Item = Case> {
 }
 
 fn compare_under_gc_stress(cases: impl Iterator<Item = Case>) {
-    let (mut calm, mut stressed) = (Interpreter::new(STRESS_LIMITS), stress_interpreter());
+    let mut calm = Interpreter::new(STRESS_LIMITS);
+    let mut stressed = stress_interpreter(STRESS_LIMITS);
     for case in cases {
         assert_eq!(run_case(&case, &mut stressed), run_case(&case, &mut calm), "{}", case.source);
     }

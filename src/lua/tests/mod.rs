@@ -12,14 +12,19 @@ mod replicas;
 use sunstar_base::resp::{Protocol, Writer, convert};
 
 use crate::interpreter::{DEFAULT_LIMITS, Interpreter, Limits};
-use crate::{Host, Invocation, OverLimit, Source};
+use crate::{Host, LimitExceeded, ScriptInvocation, Source};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
-const SMALL_LIMITS: Limits =
-    Limits { load_work: 500_000, compile_work_max: 500_000, memory_max: 2 << 20, ..DEFAULT_LIMITS };
+const SMALL_LIMITS: Limits = Limits {
+    load_instructions: 500_000,
+    compile_work_max: 500_000,
+    memory_max: 2 << 20,
+    ..DEFAULT_LIMITS
+};
 
-/// Small limits with garbage collection, as from cluster version 4, and enough work for several collections.
-const GC_LIMITS: Limits = Limits { load_work: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
+/// Small limits with garbage collection on (as since cluster version 4), and enough instructions for several cycles.
+const GC_LIMITS: Limits =
+    Limits { load_instructions: 4_000_000, collects_garbage: true, ..SMALL_LIMITS };
 
 /// A mock host that replies as Redis does with the data of `tests/system/lua/record.py`.
 #[derive(Default)]
@@ -66,15 +71,15 @@ impl Host for MockHost {
     }
 }
 
-fn invocation(source: &str) -> Invocation<'_> {
-    Invocation {
+fn invocation(source: &str) -> ScriptInvocation<'_> {
+    ScriptInvocation {
         source: Source::Borrowed(source.as_bytes()),
         function: None,
         keys: &[b"key"],
         args: &[b"one", b"2"],
         seed: 7,
         reply_bytes_max: 1 << 16,
-        work_max: DEFAULT_LIMITS.load_work,
+        work_max: DEFAULT_LIMITS.load_instructions,
         collects_garbage: true,
     }
 }
@@ -83,8 +88,18 @@ fn eval(source: &str) -> String {
     escape_reply(&result_to_reply(crate::run(&invocation(source), &mut MockHost::default())))
 }
 
-fn result_to_reply(result: Result<Vec<u8>, OverLimit>) -> Vec<u8> {
+fn result_to_reply(result: Result<Vec<u8>, LimitExceeded>) -> Vec<u8> {
     result.unwrap_or_else(|limit| crate::reply::encode_error(limit.into_text().as_bytes()))
+}
+
+fn run_case(case: &Case, interpreter: &mut Interpreter) -> String {
+    escape_reply(&case.run(interpreter, &mut MockHost::default()))
+}
+
+fn stress_interpreter(limits: Limits) -> Interpreter {
+    let mut interpreter = Interpreter::new(limits);
+    interpreter.enable_gc_stress();
+    interpreter
 }
 
 /// Formats a reply in the escaped notation of `redis.txt`.
@@ -105,14 +120,11 @@ struct Case {
 impl Case {
     fn load_recorded() -> Vec<Self> {
         let mut cases = Vec::new();
-        for (kind, rest) in
-            include_str!("redis.txt").lines().filter_map(|line| line.split_once(' '))
-        {
+        let lines = include_str!("redis.txt").lines();
+        for (kind, rest) in lines.filter_map(|line| line.split_once(' ')) {
             match kind {
-                "eval" | "fcall" => cases.push(Self {
-                    is_library: kind == "fcall",
-                    ..Self::script(&rest.replace('¶', "\n"))
-                }),
+                "eval" => cases.push(Self::script(&rest.replace('¶', "\n"))),
+                "fcall" => cases.push(Self::library(&rest.replace('¶', "\n"))),
                 "" => cases.last_mut().unwrap().replies.push(&rest[1..]),
                 _ => assert_eq!(kind, "#"),
             }
@@ -124,6 +136,10 @@ impl Case {
         Self { source: source.into(), is_library: false, replies: Vec::new() }
     }
 
+    fn library(source: &str) -> Self {
+        Self { is_library: true, ..Self::script(source) }
+    }
+
     fn run(&self, interpreter: &mut Interpreter, host: &mut dyn Host) -> Vec<u8> {
         if self.is_library
             && let Err(text) = interpreter.describe_library(self.source.as_bytes())
@@ -132,9 +148,8 @@ impl Case {
         }
         let function = self.is_library.then_some(&b"f"[..]);
         let work_max = interpreter.work_max();
-        result_to_reply(
-            interpreter.run(&Invocation { function, work_max, ..invocation(&self.source) }, host),
-        )
+        let invocation = ScriptInvocation { function, work_max, ..invocation(&self.source) };
+        result_to_reply(interpreter.run(&invocation, host))
     }
 }
 

@@ -1,13 +1,13 @@
 //! Tests that interpreters with different histories agree on replies, commands and the exact work.
 
 use expect_test::expect;
-use sunstar_meter::{Progress, Task, begin_time_slice};
+use sunstar_meter::{Task, TimeSliceResult, begin_time_slice};
 
 use super::garbage::WASTEFUL_SCRIPTS;
 use super::limits::RUNAWAY_SCRIPTS;
 use super::{
-    Case, GC_LIMITS, Interpreter, Invocation, Limits, MockHost, SMALL_LIMITS, escape_reply, eval,
-    invocation,
+    Case, GC_LIMITS, Interpreter, Limits, MockHost, SMALL_LIMITS, ScriptInvocation, escape_reply,
+    eval, invocation,
 };
 
 /// Scripts that in stock Lua would reveal an address, the collector's phase or an earlier run.
@@ -33,8 +33,8 @@ fn run_and_summarize(case: &Case, interpreter: &mut Interpreter) -> String {
     let mut host = MockHost::default();
     let reply = escape_reply(&case.run(interpreter, &mut host));
     // Ignore the meter after a shebang error: the script never started, so the reading is from the previous run.
-    let reading =
-        (!reply.contains("shebang")).then_some(std::mem::take(&mut interpreter.last_meter_reading));
+    let reading = (!reply.contains("shebang"))
+        .then_some(std::mem::take(&mut interpreter.last_script_meter_reading));
     format!("{reply} {} {reading:?}", crate::sha1_hex(&host.calls.concat()))
 }
 
@@ -59,7 +59,7 @@ fn check_interpreter_reuse(cases: &[Case], limits: Limits) -> String {
 fn earlier_runs_do_not_affect_results() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().copied().map(Case::script));
-    let limits = Limits { load_work: 3_000_000, memory_max: 8 << 20, ..SMALL_LIMITS };
+    let limits = Limits { load_instructions: 3_000_000, memory_max: 8 << 20, ..SMALL_LIMITS };
     expect!["32110227a078761bff545ef73463de634eec9c2c"]
         .assert_eq(&check_interpreter_reuse(&cases, limits));
     let cases: Vec<_> = RUNAWAY_SCRIPTS.iter().copied().map(Case::script).collect();
@@ -84,23 +84,24 @@ fn earlier_runs_do_not_affect_os_clock() {
         .assert_eq(&check_interpreter_reuse(&cases, Limits { has_os_clock: true, ..GC_LIMITS }));
 }
 
-/// Another script runs during each suspension, and changes the thread's meter and object numbering.
+/// While a script is suspended, another one runs and changes the thread's work counter and Lua object numbering.
 #[test]
 fn suspension_does_not_affect_results() {
     let mut cases = Case::load_recorded();
     cases.extend(DETERMINISM_PROBES.iter().chain(RUNAWAY_SCRIPTS).copied().map(Case::script));
-    suspend_each(cases, SMALL_LIMITS, 500);
-    suspend_each(WASTEFUL_SCRIPTS.iter().copied().map(Case::script).collect(), GC_LIMITS, 100);
+    check_suspended_runs_match(cases, SMALL_LIMITS, 500);
+    let wasteful = WASTEFUL_SCRIPTS.iter().copied().map(Case::script).collect();
+    check_suspended_runs_match(wasteful, GC_LIMITS, 100);
 }
 
-/// The host charges work for a permission check, so a time slice can end inside `redis.acl_check_cmd`.
+/// A permission check counts towards a script's time slice, so it can be suspended inside `redis.acl_check_cmd`.
 #[test]
 fn acl_check_can_be_suspended() {
     let source = "for i = 1, 200 do assert(redis.acl_check_cmd('ping')) end return tostring({})";
-    suspend_each(vec![Case::script(source)], GC_LIMITS, 10);
+    check_suspended_runs_match(vec![Case::script(source)], GC_LIMITS, 10);
 }
 
-fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
+fn check_suspended_runs_match(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
     let (mut used, mut pauses) = (Interpreter::new(limits), 0);
     for case in cases {
         let (alone, source) =
@@ -110,8 +111,8 @@ fn suspend_each(cases: Vec<Case>, limits: Limits, pauses_min: usize) {
         let sliced;
         (sliced, used) = loop {
             match progress {
-                Progress::Done(result) => break result,
-                Progress::Suspended(task) => {
+                TimeSliceResult::Done(result) => break result,
+                TimeSliceResult::Suspended(task) => {
                     pauses += 1;
                     let other = eval("return tostring(redis) .. tostring({})");
                     assert_eq!(other, "$34|table: 0x00000001table: 0x00000002|");
@@ -142,7 +143,7 @@ fn the_sign_of_nan_is_not_observable() {
 #[test]
 fn random_numbers_follow_the_seed() {
     let draw = |seed| {
-        let seeded = Invocation { seed, ..invocation("return math.random(1e9)") };
+        let seeded = ScriptInvocation { seed, ..invocation("return math.random(1e9)") };
         crate::run(&seeded, &mut MockHost::default())
     };
     assert_eq!(draw(1), draw(1));

@@ -14,7 +14,7 @@ enum { RETURNED, FAILED, OUT_OF_WORK, OUT_OF_MEMORY };
 enum { NATIVE_RETURNED = 0, NATIVE_MESSAGE = -1, NATIVE_THROWN = -2, NATIVE_PANICKED = -3 };
 
 /* Places of functions in the registry, below those that Rust keeps. The first two are known to binding/heap.rs. */
-enum { SCRIPT_PCALL = 1, MISSING_GLOBAL, NOTE_POSITION, ENTER, BALLAST };
+enum { SCRIPT_PCALL = 1, MISSING_GLOBAL_HANDLER, NOTE_POSITION, ENTER, BALLAST };
 
 /* Rust keeps these objects too, or they are read before anything is collected again. */
 static _Thread_local struct Run {
@@ -326,7 +326,7 @@ static void open_sandbox(lua_State *L) {
   keep_function(L, NOTE_POSITION, note_position, 0);
   keep_function(L, ENTER, enter, 0);
   keep_function(L, SCRIPT_PCALL, script_pcall, NOTE_POSITION);
-  keep_function(L, MISSING_GLOBAL, missing_global, NOTE_POSITION);
+  keep_function(L, MISSING_GLOBAL_HANDLER, missing_global, NOTE_POSITION);
   keep_function(L, BALLAST, note_position, NOTE_POSITION); /* Never called: it is part of what every script holds. */
   G(L)->kept = BALLAST;
 }

@@ -7,7 +7,7 @@ use sunstar_base::{GroupId, Index, Term, WallTime};
 
 use crate::{Content, Entry};
 
-/// One lane's log on every node.
+/// A model of one of a multi-leader group's Raft logs (a lane), with every node's copy of it.
 #[derive(Debug)]
 pub(super) struct ReplicatedLog {
     pub(super) lane: GroupId,

@@ -23,19 +23,19 @@ const STEP_COUNT: usize = 1_500;
 const LANES_MAX: usize = 5;
 
 /// The limit on fault-free replication rounds before all entries must be merged.
-const ROUNDS_MAX: usize = 50;
+const CONVERGENCE_ROUNDS_MAX: usize = 50;
 
 /// The real time at the start of a run.
 const START_TIME: u64 = 1_000_000;
 
 const CONFIG: MergeConfig = MergeConfig { clock_ahead_max: Micros(50), backlog_bytes_max: 1 << 20 };
 
-/// The state machine that applies the merged order.
+/// A model state machine, which applies the entries of several Raft logs in their merged order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Machine {
     /// The lane and index of each applied entry, in order.
     applied_order: Vec<(GroupId, Index)>,
-    /// The sequence numbers of each session's executed writes, keyed by the index of the entry that opened it.
+    /// For each session, the sequence numbers of its executed writes. A session's key is the index that opened it.
     sessions: BTreeMap<Index, BTreeSet<u64>>,
     executed_writes: Vec<WriteId>,
 }
@@ -57,12 +57,12 @@ struct Replica {
     merge: Merge,
     machine: Machine,
     latest_snapshot: (Cut, Machine),
-    /// For each lane, the number of committed entries already passed to this replica's `Merge`.
-    fed_entry_counts: BTreeMap<GroupId, usize>,
+    /// For each of the group's Raft logs, the number of committed entries already passed to this replica's `Merge`.
+    entries_given_to_merge: BTreeMap<GroupId, usize>,
     /// The unanswered writes that were submitted to this replica.
     pending_writes: Vec<PendingWrite>,
     /// The pending reads, each with the simulation step at which it began, its lane and its read index.
-    reads: Vec<(usize, GroupId, Index)>,
+    pending_reads: Vec<(usize, GroupId, Index)>,
     clock_skew: i64,
 }
 
@@ -89,14 +89,14 @@ struct World {
     random: fastrand::Rng,
     /// The simulated real time.
     now: u64,
-    step: usize,
+    step_number: usize,
     lanes: BTreeMap<GroupId, ReplicatedLog>,
     replicas: Vec<Replica>,
     clients: Vec<Client>,
     /// When each write was begun, and when it was answered.
     history: BTreeMap<WriteId, (usize, Option<usize>)>,
     /// When each read was begun, and how many writes it saw.
-    reads: Vec<(usize, usize)>,
+    read_observations: Vec<(usize, usize)>,
     event_counts: EventCounts,
 }
 
@@ -106,7 +106,7 @@ struct EventCounts {
     elections: usize,
     snapshots_installed: usize,
     /// Writes answered before they were applied.
-    answered_before_apply: usize,
+    writes_answered_before_apply: usize,
 }
 
 #[test]
@@ -116,8 +116,9 @@ fn all_replicas_merge_what_the_specification_does() {
         // The test harness shows the seed if the test fails.
         println!("seed {seed}");
         let (events, coverage, reads) = run_simulation(seed);
-        let event_counts =
-            [events.elections, events.snapshots_installed, events.answered_before_apply, reads];
+        let EventCounts { elections, snapshots_installed, .. } = events;
+        let answered_early = events.writes_answered_before_apply;
+        let event_counts = [elections, snapshots_installed, answered_early, reads];
         let CoverageCounts { duplicates, timestamp_ties, lanes_added, lanes_removed } = coverage;
         let seed_counts =
             [event_counts, [duplicates, timestamp_ties, lanes_added, lanes_removed]].concat();
@@ -131,7 +132,7 @@ fn all_replicas_merge_what_the_specification_does() {
 fn run_simulation(seed: u64) -> (EventCounts, CoverageCounts, usize) {
     let mut world = World::new(seed);
     let first: Vec<GroupId> = world.lanes.keys().copied().collect();
-    while world.step < STEP_COUNT {
+    while world.step_number < STEP_COUNT {
         world.random_step();
     }
     world.run_until_idle();
@@ -143,7 +144,7 @@ fn run_simulation(seed: u64) -> (EventCounts, CoverageCounts, usize) {
         assert_eq!(replica.merge.cut(), world.replicas[0].merge.cut(), "node {node}");
     }
     world.check_history(&specified.writes);
-    (world.event_counts, specified.coverage, world.reads.len())
+    (world.event_counts, specified.coverage_counts, world.read_observations.len())
 }
 
 impl World {
@@ -158,18 +159,18 @@ impl World {
             merge: Merge::new(CONFIG, first.clone()),
             machine: Machine::default(),
             latest_snapshot: (first.clone(), Machine::default()),
-            fed_entry_counts: BTreeMap::new(),
+            entries_given_to_merge: BTreeMap::new(),
             pending_writes: Vec::new(),
-            reads: Vec::new(),
+            pending_reads: Vec::new(),
             clock_skew: 0,
         };
         Self {
             now: START_TIME,
-            step: 0,
+            step_number: 0,
             replicas: (0..NODE_COUNT).map(replica).collect(),
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             history: BTreeMap::new(),
-            reads: Vec::new(),
+            read_observations: Vec::new(),
             event_counts: EventCounts::default(),
             lanes,
             random,
@@ -177,7 +178,7 @@ impl World {
     }
 
     fn random_step(&mut self) {
-        self.step += 1;
+        self.step_number += 1;
         self.now += self.random.u64(0..3);
         let (lane, node) = (self.random_lane(), self.random.usize(0..NODE_COUNT));
         match self.random.u32(0..1_000) {
@@ -189,7 +190,7 @@ impl World {
             450..600 => self.feed_committed_entries(node),
             600..750 => {
                 let count = self.random.usize(1..6);
-                self.apply_merged(node, count);
+                self.apply_merged_entries(node, count);
             }
             750..850 => self.submit_write(),
             850..900 => self.submit_read(lane, node),
@@ -236,31 +237,31 @@ impl World {
     fn feed_committed_entries(&mut self, node: usize) {
         let (now, replica) = (self.clock(node), &mut self.replicas[node]);
         for (&lane, logs) in &self.lanes {
-            let fed_count = replica.fed_entry_counts.entry(lane).or_default();
+            let fed_count = replica.entries_given_to_merge.entry(lane).or_default();
             for entry in &logs.committed(node)[*fed_count..] {
                 replica.merge.committed(now, lane, entry.clone());
                 *fed_count += 1;
             }
         }
-        self.answer_before_apply(node);
+        self.answer_writes_once_ordered(node);
     }
 
     /// Applies up to `count` merged entries, and returns how many were applied.
-    fn apply_merged(&mut self, node: usize, count: usize) -> usize {
+    fn apply_merged_entries(&mut self, node: usize, count: usize) -> usize {
         let (now, mut taken) = (self.clock(node), 0);
         while taken < count
             && let Some(merged) = self.replicas[node].merge.take_merged(now)
         {
             taken += 1;
             self.replicas[node].machine.apply(&merged);
-            self.answer_applied(node, &merged);
+            self.answer_applied_write(node, &merged);
         }
-        self.answer_before_apply(node);
+        self.answer_writes_once_ordered(node);
         self.answer_reads(node);
         taken
     }
 
-    /// Appends an entry at the lane's leader, unless `Merge::admit` rejects it.
+    /// Appends an entry to the Raft log `lane` at its leader, unless admission control (`Merge::admit`) rejects it.
     fn append_entry(&mut self, lane: GroupId, content: Content) -> Option<(usize, (Term, Index))> {
         let leader = self.logs(lane).leader;
         let (now, last) = (self.clock(leader), self.logs(lane).last_timestamp(leader));
@@ -289,7 +290,7 @@ impl World {
         if !submitter.is_waiting {
             submitter.is_waiting = true;
             submitter.sequence += u64::from(submitter.session > Index(0));
-            self.history.insert((client, submitter.sequence), (self.step, None));
+            self.history.insert((client, submitter.sequence), (self.step_number, None));
         }
         let (write_id, session) = ((client, submitter.sequence), submitter.session);
         let (lane, has_result) = (self.random_lane(), write_id.1 == 0 || self.random.bool());
@@ -301,7 +302,7 @@ impl World {
     }
 
     /// Answers the pending write for an entry that the replica has just applied.
-    fn answer_applied(&mut self, node: usize, merged: &Merged) {
+    fn answer_applied_write(&mut self, node: usize, merged: &Merged) {
         let is_match = |write: &mut PendingWrite| {
             write.lane == merged.lane && write.position.1 == merged.entry.index
         };
@@ -311,8 +312,8 @@ impl World {
         }
     }
 
-    /// Answers the writes that return no result, as soon as their order among all lanes' entries is final.
-    fn answer_before_apply(&mut self, node: usize) {
+    /// Acknowledges writes that need no result before they are applied, once their place in the merged log is final.
+    fn answer_writes_once_ordered(&mut self, node: usize) {
         let Replica { merge, pending_writes, machine, .. } = &mut self.replicas[node];
         let lanes = &self.lanes;
         let is_fixed = |write: &mut PendingWrite| {
@@ -321,10 +322,8 @@ impl World {
             !has_result && fixed && lanes[&lane].has_committed(node, position)
         };
         let fixed: Vec<_> = pending_writes.extract_if(.., is_fixed).collect();
-        let early = |write: &&PendingWrite| {
-            !machine.applied_order.contains(&(write.lane, write.position.1))
-        };
-        self.event_counts.answered_before_apply += fixed.iter().filter(early).count();
+        let early = |it: &&PendingWrite| !machine.applied_order.contains(&(it.lane, it.position.1));
+        self.event_counts.writes_answered_before_apply += fixed.iter().filter(early).count();
         for PendingWrite { write_id, .. } in fixed {
             self.record_answer(write_id, Index(0));
         }
@@ -337,7 +336,7 @@ impl World {
             if write.1 == 0 {
                 client.session = index;
             }
-            self.history.insert(write, (self.history[&write].0, Some(self.step)));
+            self.history.insert(write, (self.history[&write].0, Some(self.step_number)));
         }
     }
 
@@ -346,15 +345,15 @@ impl World {
         let logs = &self.lanes[&lane];
         if logs.may_read() {
             let index = Index(logs.committed(logs.leader).len() as u64);
-            self.replicas[node].reads.push((self.step, lane, index));
+            self.replicas[node].pending_reads.push((self.step_number, lane, index));
         }
     }
 
     fn answer_reads(&mut self, node: usize) {
-        let Replica { merge, machine, reads, .. } = &mut self.replicas[node];
-        reads.retain(|&(started, lane, index)| match merge.read_index(lane, index) {
+        let Replica { merge, machine, pending_reads, .. } = &mut self.replicas[node];
+        pending_reads.retain(|&(started, lane, index)| match merge.read_index(lane, index) {
             Ok(Some(_)) => {
-                self.reads.push((started, machine.executed_writes.len()));
+                self.read_observations.push((started, machine.executed_writes.len()));
                 false
             }
             Ok(None) => true,
@@ -380,9 +379,9 @@ impl World {
         let replica = &mut self.replicas[node];
         let (cut, machine) = replica.latest_snapshot.clone();
         (replica.merge, replica.machine) = (Merge::new(CONFIG, cut), machine);
-        replica.fed_entry_counts.clear();
+        replica.entries_given_to_merge.clear();
         replica.pending_writes.clear();
-        replica.reads.clear();
+        replica.pending_reads.clear();
     }
 
     /// Installs a random replica's state on replica `to`.
@@ -409,8 +408,8 @@ impl World {
     fn run_until_idle(&mut self) {
         let lanes: Vec<GroupId> = self.lanes.keys().copied().collect();
         let mut idle_rounds = 0;
-        for _ in 0..ROUNDS_MAX {
-            self.step += 1;
+        for _ in 0..CONVERGENCE_ROUNDS_MAX {
+            self.step_number += 1;
             let written = lanes.iter().filter(|&&lane| self.append_empty_entry(lane)).count();
             for &lane in &lanes {
                 (0..NODE_COUNT).for_each(|node| self.replicate(lane, node, usize::MAX));
@@ -419,7 +418,7 @@ impl World {
             let mut taken = 0;
             for node in 0..NODE_COUNT {
                 self.feed_committed_entries(node);
-                taken += self.apply_merged(node, usize::MAX);
+                taken += self.apply_merged_entries(node, usize::MAX);
             }
             idle_rounds = if written + taken == 0 { idle_rounds + 1 } else { 0 };
             if idle_rounds == 3 {
@@ -447,12 +446,9 @@ impl World {
                     "{later:?}, begun at {started}, is before {write:?}, answered {answered}"
                 );
             }
-            let stale_read =
-                self.reads.iter().find(|(started, seen)| started > answered && *seen <= position);
-            assert!(
-                stale_read.is_none(),
-                "a read {stale_read:?} misses {write:?}, answered {answered}"
-            );
+            let mut reads = self.read_observations.iter();
+            let stale = reads.find(|(started, seen)| started > answered && *seen <= position);
+            assert!(stale.is_none(), "a read {stale:?} misses {write:?}, answered {answered}");
         }
     }
 }

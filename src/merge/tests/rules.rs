@@ -101,7 +101,7 @@ fn the_order_is_that_of_timestamps_and_then_of_lanes() {
 fn an_idle_lane_appends_one_empty_entry_to_catch_up() {
     let mut merge = new_merge(&[A, B]);
     assert_eq!((merge.wanted(A, WallTime(0)), merge.wanted(B, WallTime(0))), (None, None));
-    // Lane B is asked to catch up before lane A's entry is committed, so the two leaders write concurrently.
+    // Log B is asked to reach the timestamp of log A's entry before that commits, so both leaders write concurrently.
     merge.appended(NOW, A, WallTime(100));
     assert_eq!(merge.wanted(A, WallTime(100)), None);
     assert_eq!(merge.wanted(B, WallTime(0)), Some(WallTime(100)));
@@ -120,7 +120,7 @@ fn a_write_may_be_answered_when_nothing_can_come_before_it() {
     assert_eq!(merge.fixed_index(A), Index(0), "what B stamps next may be lower");
     merge.committed(NOW, B, command_entry(1, 105));
     assert_eq!((merge.fixed_index(A), merge.fixed_index(B)), (Index(1), Index(1)));
-    // Merging the entries must not change `fixed_index`, because their order was already final.
+    // These entries' order was already final, so taking them out must not move that boundary (`fixed_index`).
     assert_eq!(drain_merged(&mut merge), [(A, 100), (B, 105)]);
     assert_eq!((merge.fixed_index(A), merge.fixed_index(B)), (Index(1), Index(1)));
 }
@@ -135,7 +135,7 @@ fn order_is_not_final_after_a_pending_lane_change() {
     assert_eq!(drain_merged(&mut merge), [(A, 50), (A, 70)]);
     assert_eq!(merge.fixed_index(B), Index(0));
     assert_eq!(merge.admit(B, 1), Err(Refusal::NoPart(B)));
-    // Later entries of the removed lane are ignored.
+    // Log `B` was removed from the merge, so the entries that it commits afterwards are ignored.
     merge.committed(NOW, B, command_entry(2, 80));
     merge.committed(NOW, A, make_entry(3, 80, Content::RemoveLane(A)));
     merge.committed(NOW, A, command_entry(4, 90));
@@ -146,7 +146,7 @@ fn order_is_not_final_after_a_pending_lane_change() {
 fn a_read_waits_for_all_entries_up_to_its_timestamp() {
     let mut merge = new_merge(&[A, B, LANE_C]);
     assert_eq!(merge.read_index(B, Index(1)), Ok(None), "not known here yet");
-    // Suppose a write through lane C at timestamp 100 was acknowledged, after lanes A and B had reached 100.
+    // Suppose a client's write to log C at timestamp 100 was acknowledged, after logs A and B had also reached 100.
     merge.committed(NOW, B, empty_entry(1, 100));
     merge.committed(NOW, A, empty_entry(1, 101));
     assert_eq!(drain_merged(&mut merge), []);
@@ -162,7 +162,7 @@ fn a_read_waits_for_all_entries_up_to_its_timestamp() {
 }
 
 #[test]
-fn a_stalled_lane_blocks_the_merge_and_then_admission() {
+fn a_stalled_lane_blocks_the_merge_until_new_commands_are_rejected() {
     let mut merge = new_merge(&[A, B]);
     let large = Content::Commands(Bytes::copy_of(&[7; 200]));
     assert_eq!(merge.admit(A, 1_000), Ok(()), "alone, anything passes");
@@ -176,14 +176,14 @@ fn a_stalled_lane_blocks_the_merge_and_then_admission() {
     let (frontier, lag) = (WallTime(0), Micros(100));
     let view = LaneView { lane: B, frontier, lag, waiting: 0, skew_us: Some(-100) };
     assert_eq!(merge.views().last(), Some(view));
-    // Lane B has a leader again, which appends the empty entry that lane A waits for.
+    // Log B has a leader again. Its empty entry advances B's time, so log A's waiting entry can be merged.
     merge.committed(NOW, B, empty_entry(1, 100));
     let waited = merge.take_merged(WallTime(1_700)).map(|merged| merged.waited);
     assert_eq!((waited, merge.admit(A, 200)), (Some(Micros(700)), Ok(())));
 }
 
 #[test]
-fn a_cut_is_consistent_across_lanes() {
+fn snapshot_positions_of_all_logs_are_mutually_consistent() {
     let mut merge = new_merge(&[A, B]);
     let members = Bytes::copy_of(b"n1 n2 n3");
     merge.committed(NOW, A, make_entry(1, 100, Content::Configuration(members.clone())));
@@ -212,7 +212,7 @@ fn a_cut_is_consistent_across_lanes() {
 fn a_lane_joins_at_a_fixed_merge_position() {
     let mut merge = new_merge(&[A, B]);
     assert_eq!(merge.admit(LANE_C, 1), Err(Refusal::NoPart(LANE_C)));
-    // Lane C's first entry has a timestamp before the `AddLane` entry that adds the lane, so it is skipped.
+    // Log C's first entry is skipped, because it is older than the `AddLane` entry that adds C to the merge.
     merge.committed(NOW, LANE_C, empty_entry(1, 1));
     merge.committed(NOW, A, make_entry(1, 100, Content::AddLane(LANE_C)));
     merge.committed(NOW, B, empty_entry(1, 120));

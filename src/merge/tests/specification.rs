@@ -33,18 +33,18 @@ impl Command {
 
 #[derive(Debug, Default)]
 pub(super) struct ExpectedMerge {
-    /// The lane and index of each merged entry, in order.
+    /// The merged sequence of entries, each as the ID of its Raft log (lane) and its index in that log.
     pub(super) order: Vec<(GroupId, Index)>,
     /// The writes of clients, in the order of their execution: each once.
     pub(super) writes: Vec<WriteId>,
-    pub(super) coverage: CoverageCounts,
+    pub(super) coverage_counts: CoverageCounts,
 }
 
 /// Counts of the edge cases that the test must cover: retried writes, equal timestamps, added and removed lanes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct CoverageCounts {
     pub(super) duplicates: usize,
-    /// The number of command entries whose timestamp equals that of the preceding entry from another lane.
+    /// How often a command entry has the same timestamp as the entry merged before it, from another Raft log.
     pub(super) timestamp_ties: usize,
     pub(super) lanes_added: usize,
     pub(super) lanes_removed: usize,
@@ -63,7 +63,7 @@ pub(super) fn reference_merge(
     let mut lanes: BTreeMap<GroupId, WallTime> =
         first.iter().map(|&lane| (lane, WallTime(0))).collect();
     let (mut specified, mut known) = (ExpectedMerge::default(), BTreeSet::new());
-    let (mut coverage, mut last) = (CoverageCounts::default(), WallTime(0));
+    let (mut coverage_counts, mut last) = (CoverageCounts::default(), WallTime(0));
     for (lane, entry) in all {
         if lanes.get(&lane).is_none_or(|&since| entry.timestamp <= since) {
             continue;
@@ -73,24 +73,24 @@ pub(super) fn reference_merge(
         match &entry.content {
             Content::Commands(bytes) => {
                 let Command { write_id, .. } = Command::decode(bytes);
-                coverage.timestamp_ties += usize::from(tied);
-                // Skip write 0, which opens a session: a client may open several sessions, but uses only one.
+                coverage_counts.timestamp_ties += usize::from(tied);
+                // A client's write number 0 only opens a session, and may run more than once, so leave it out.
                 if write_id.1 > 0 && known.insert(write_id) {
                     specified.writes.push(write_id);
                 } else {
-                    coverage.duplicates += usize::from(write_id.1 > 0);
+                    coverage_counts.duplicates += usize::from(write_id.1 > 0);
                 }
             }
             Content::AddLane(new) if Some(*new) > newest => {
                 newest = Some(*new);
                 lanes.insert(*new, entry.timestamp);
-                coverage.lanes_added += 1;
+                coverage_counts.lanes_added += 1;
             }
             Content::RemoveLane(old) if lanes.len() > 1 => {
-                coverage.lanes_removed += usize::from(lanes.remove(old).is_some());
+                coverage_counts.lanes_removed += usize::from(lanes.remove(old).is_some());
             }
             _ => {}
         }
     }
-    ExpectedMerge { coverage, ..specified }
+    ExpectedMerge { coverage_counts, ..specified }
 }

@@ -13,7 +13,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("2m"),
         condition: "A transaction across groups has locked keys for over 30 s, so commands on them fail",
         remedy: "The transaction is very large, or another of its groups is down. Bring that group back, and the keys are freed.",
-        check: Check::Core(|_, core| {
+        check: Check::PerCore(|_, core| {
             let millis = core.meters.txn_stats.oldest_prepare_ms;
             (millis > 30_000)
                 .then(|| format!("has a slot that a transaction has held for {} s", millis / 1_000))
@@ -27,8 +27,8 @@ pub(super) const RULES: &[Rule] = &[
         condition: "100 commands in a minute got `Overloaded` or `TRYAGAIN`",
         remedy: "Keep fewer commands in flight, or add capacity.",
         check: Check::CounterRate(100, "commands told to retry later", |it| {
-            it.command_stats.count_for_error("overloaded")
-                + it.command_stats.count_for_error("TRYAGAIN")
+            it.command_stats.error_count_by_name("overloaded")
+                + it.command_stats.error_count_by_name("TRYAGAIN")
         }),
     },
     Rule {
@@ -56,7 +56,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A group holds 90% of the native sessions it may",
         remedy: "Reuse clients, and close them when done.",
-        check: Check::Leader(|_, it| {
+        check: Check::PerLeaderReplica(|_, it| {
             (it.sessions >= SESSIONS_MAX as u64 * 9 / 10)
                 .then(|| format!("{} holds {} of {SESSIONS_MAX} sessions", it.group, it.sessions))
         }),
@@ -92,7 +92,7 @@ fn failing_commands(RuleInput { node, last_minute, .. }: &RuleInput<'_>) -> Opti
     }
     let names = last_minute.to.command_stats.errors.keys();
     let name = names
-        .max_by_key(|name| last_minute.increase(|it| it.command_stats.count_for_error(name)))?;
+        .max_by_key(|name| last_minute.increase(|it| it.command_stats.error_count_by_name(name)))?;
     Some(format!("{errors} commands failed on {node} in the last minute, most often with {name}"))
 }
 

@@ -33,7 +33,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("30s"),
         condition: "A leader has new entries and commits none",
         remedy: "Check the disks and links of the members.",
-        check: Check::Leader(|facts, now| {
+        check: Check::PerLeaderReplica(|facts, now| {
             let before = facts.last_interval.from.report.replica(now.group)?;
             let stands =
                 before.commit_index == now.commit_index && before.last_index > now.commit_index;
@@ -48,7 +48,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A group's term rose by five within a minute",
         remedy: "Look for stalls, slow disks and packet loss.",
-        check: Check::Cluster(frequent_elections),
+        check: Check::WholeCluster(frequent_elections),
     },
     Rule {
         name: "state_diverged",
@@ -68,7 +68,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1m"),
         condition: "A group serves nothing until all groups are reconciled after recover-quorum",
         remedy: "Start or recover g0 and the groups that the log of its leader names.",
-        check: Check::Replica(|it| {
+        check: Check::PerReplica(|it| {
             it.recovering.then(|| format!("{} waits for the other groups", it.group))
         }),
     },
@@ -79,7 +79,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A replica serves nothing until it has the leader's state",
         remedy: "If this lasts, the log of the node says why.",
-        check: Check::Replica(|it| {
+        check: Check::PerReplica(|it| {
             it.quarantined.then(|| format!("its replica of {} is quarantined", it.group))
         }),
     },
@@ -90,7 +90,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("15m"),
         condition: "A replica may have lost data and counts in no majority",
         remedy: "Keep the other members up until they have repaired it. If a majority is in doubt, see Lost majority in the recovery manual.",
-        check: Check::Replica(|it| {
+        check: Check::PerReplica(|it| {
             let lost = match it.doubt? {
                 "everything" => "all its data",
                 "entries" => "log entries",
@@ -106,7 +106,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1m"),
         condition: "A group has waited over 3 seconds for one of its lanes",
         remedy: "Check the node that leads the lane, and its links.",
-        check: Check::Replica(|replica| {
+        check: Check::PerReplica(|replica| {
             let slowest = replica.lanes.iter().max_by_key(|lane| lane.lag_us)?;
             let (group, lane, millis) = (replica.group, slowest.lane, slowest.lag_us / 1_000);
             (millis > 3_000)
@@ -120,7 +120,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1h"),
         condition: "A group's voters are not those of the shard map",
         remedy: "If this lasts, check that the new members are up and have room.",
-        check: Check::Members(check_member_change),
+        check: Check::GroupMembership(check_member_change),
     },
     Rule {
         name: "replica_down",
@@ -129,7 +129,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("15m"),
         condition: "A leader cannot reach a member of its group",
         remedy: "Bring the node back. `sunstar ctl plan` says when it is replaced.",
-        check: Check::Members(|group| {
+        check: Check::GroupMembership(|group| {
             check_members(group, |it| (!it.up).then(|| "is down".to_owned()))
         }),
     },
@@ -140,7 +140,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("10m"),
         condition: "A reachable member lacks over 1,000 entries",
         remedy: "Check its disk, load and network.",
-        check: Check::Members(|group| {
+        check: Check::GroupMembership(|group| {
             check_members(group, |it| {
                 (it.up && it.lag > 1_000).then(|| format!("lacks {} entries", it.lag))
             })
@@ -153,7 +153,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("15m"),
         condition: "A group has fewer replicas than are set, although there are nodes for more",
         remedy: "Add a replica.",
-        check: Check::Members(missing_replicas),
+        check: Check::GroupMembership(missing_replicas),
     },
     Rule {
         name: "move_stalled",
@@ -162,7 +162,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("10m"),
         condition: "None of a group's slots in transit has finished moving",
         remedy: "Check that both groups have leaders and the new owner has room.",
-        check: Check::Leader(|facts, now| {
+        check: Check::PerLeaderReplica(|facts, now| {
             let before = facts.last_interval.from.report.replica(now.group)?;
             let stands = (before.arriving, before.leaving) == (now.arriving, now.leaving);
             migration_message(now)
@@ -182,10 +182,10 @@ pub const MAJORITY_DOWN: Rule = Rule {
     condition: "No majority of a group's intended members is reachable",
     remedy: "Bring the nodes back. `sunstar ctl gather --force` takes back slots that the group has not \
              received yet. The last resort is `sunstar recover-quorum`.",
-    check: Check::Cluster(lost_majorities),
+    check: Check::WholeCluster(lost_majorities),
 };
 
-/// The rule for an empty replica that awaits other members. `ctl health` also evaluates it directly.
+/// Alerts when a replica with no data still waits to contact its group's other members. Also used by `ctl health`.
 pub const AWAITING_MEMBERS: Rule = Rule {
     name: "awaiting_members",
     severity: Critical,
@@ -226,7 +226,7 @@ pub const SLOTS_MOVING: Rule = Rule {
     alert_after: Some("6h"),
     condition: "A group has slots in transit",
     remedy: "Follow the progress with `sunstar ctl shards`.",
-    check: Check::Leader(|_, replica| migration_message(replica)),
+    check: Check::PerLeaderReplica(|_, replica| migration_message(replica)),
 };
 
 /// Finds groups without a reachable majority. Every node checks every group, since all of a group's members may be down.
@@ -234,7 +234,7 @@ pub const SLOTS_MOVING: Rule = Rule {
 /// A starting cluster is exempt: it has lost nothing, and must not be advised to force a quorum. The readiness rules
 /// report what it is waiting for.
 fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
-    if report.needed_replicas().any(is_blank_awaiting_members) {
+    if report.needed_replicas().any(is_empty_awaiting_members) {
         return Vec::new();
     }
     let is_starting =
@@ -258,12 +258,12 @@ fn lost_majorities(RuleInput { report, .. }: &RuleInput<'_>) -> Violations {
     report.map.all_groups().filter(is_needed).filter_map(check).collect()
 }
 
-fn is_blank_awaiting_members(replica: &GroupStatus) -> bool {
+fn is_empty_awaiting_members(replica: &GroupStatus) -> bool {
     replica.leader.is_none() && replica.doubt == Some("everything") && !replica.awaits.is_empty()
 }
 
 fn leaderless_replicas(report: &NodeReport, is_empty: bool) -> Violations {
-    let replicas = report.needed_replicas().filter(|it| is_blank_awaiting_members(it) == is_empty);
+    let replicas = report.needed_replicas().filter(|it| is_empty_awaiting_members(it) == is_empty);
     replicas.filter_map(|it| violation_for(it.group, it.unready_reason())).collect()
 }
 
@@ -306,8 +306,8 @@ fn check_catching_up(report: &NodeReport) -> Violations {
     Vec::from_iter(violation_for(node, (entries > 0).then(message)))
 }
 
-/// Finds groups that are still adopting the cluster version. Applies only to a new cluster, since an upgrade must not
-/// make all nodes unready at once.
+/// Reports the groups of a new cluster that have not reached its cluster version yet, which makes the node unready.
+/// Later upgrades are ignored, because they would make all nodes unready at once.
 fn check_version_change(report: &NodeReport) -> Violations {
     let is_new = report.epoch == FIRST_EPOCH && report.replicas().all(|it| it.keys == 0);
     let version = report.version_at_hand;
@@ -322,7 +322,7 @@ fn check_version_change(report: &NodeReport) -> Violations {
 /// Finds groups with frequent elections. Every member checks, because no leader may last long enough to do so.
 fn frequent_elections(input: &RuleInput<'_>) -> Violations {
     let check = |now: &GroupStatus| {
-        // Skip a replica that knew no leader, because its term may have jumped only by catching up.
+        // Skip a replica that had no leader a minute ago: its term may have risen by catching up, not by new elections.
         let before =
             input.last_minute.from.report.replica(now.group).filter(|it| it.leader.is_some())?;
         let (group, terms) = (now.group, now.term.0.saturating_sub(before.term.0));

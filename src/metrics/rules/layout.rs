@@ -37,7 +37,7 @@ fn check_slot_consolidation(report: &NodeReport) -> Violations {
     let has_begun = report.map.layout == Layout::New && report.epoch == FIRST_EPOCH + 1;
     let is_consolidating =
         report.awaits_gathering || has_begun && report.needed_replicas().any(moves);
-    // While a new cluster consolidates its slots, only nodes without keys are unready; the others keep serving.
+    // While a new cluster moves its slots into fewer groups, report a node as unready only if it has no keys.
     let waits = is_consolidating && report.replicas().all(|it| it.keys == 0);
     let message = || "the new cluster is gathering its slots".to_owned();
     Vec::from_iter(violation_for(META, waits.then(message)))
@@ -48,7 +48,7 @@ fn check_cross_group_load(
 ) -> Option<String> {
     let core_total = |core: &CoreReport| {
         let cross = &core.meters.txn_stats;
-        cross.committed + cross.reads + cross.ordered_commands
+        cross.committed + cross.reads + cross.cross_slot_ordered_commands
     };
     let cross_group = last_minute.increase(|it| it.report.sum(core_total));
     if cross_group < 1_000
@@ -60,12 +60,12 @@ fn check_cross_group_load(
     let fewest = if fits_in_one_group(report) {
         1
     } else {
-        Layout::Pinned.resulting_owners(&report.map)?.len()
+        Layout::Pinned.resulting_slot_owners(&report.map)?.len()
     };
     (fewest < owners).then(|| format!("{cross_group} commands on {node} crossed groups in the last minute; the keys are in {owners} groups and fit in {fewest}"))
 }
 
-/// Whether all keys would fit in half of this node's memory, extrapolating from its own slots.
+/// Whether the whole cluster's data, estimated from this node's slots, would fit in half of this node's memory.
 fn fits_in_one_group(report: &NodeReport) -> bool {
     let slots: u64 = report.replicas().map(|it| u64::from(it.slots)).sum();
     let all = (report.sum(|it| it.status.state_bytes) * u64::from(SLOT_COUNT)).checked_div(slots);

@@ -21,15 +21,15 @@ use sunstar_reactor::{GroupMembers, GroupStatus};
 
 pub use self::groups::{AWAITING_MEMBERS, CATCHING_UP, MAJORITY_DOWN, NO_LEADER, SLOTS_MOVING};
 pub(crate) use self::nodes::{
-    CORE_UNRESPONSIVE, check_redis_modes, missing_report_problem, stalled_core,
+    CORE_UNRESPONSIVE, check_redis_modes_agree, missing_report_problem, stalled_core,
 };
 pub use self::nodes::{
-    DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_down_message,
+    DRAINED_NODE_DOWN, NODE_DOWN, NODE_REFUSED, NODE_REMOVED, drained_node_down_message,
 };
 use crate::digest::Problem;
 use crate::monitor::LISTED_ITEMS_MAX;
 use crate::report::{CoreReport, NodeReport, PeerReport};
-use crate::sample::{Sample, SampleSpan};
+use crate::sample::{Sample, SampleInterval};
 
 /// A health rule: one condition that indicates a problem.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub struct LedGroup<'a> {
 /// The fields of a replica in `/status` that the rules need.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Replica<'a> {
+pub struct ReplicaHealthFields<'a> {
     /// The ID of the Raft group that the replica belongs to.
     pub group: GroupId,
     #[serde(borrow)]
@@ -110,9 +110,9 @@ pub(crate) struct RuleInput<'a> {
     pub report: &'a NodeReport,
     pub wall_time: WallTime,
     /// The interval since the previous sample.
-    pub last_interval: SampleSpan<'a>,
+    pub last_interval: SampleInterval<'a>,
     /// The interval covering the last 50 to 60 seconds.
-    pub last_minute: SampleSpan<'a>,
+    pub last_minute: SampleInterval<'a>,
 }
 
 /// A rule's violations, as pairs of affected object and message.
@@ -123,22 +123,22 @@ type Violations = Vec<(String, String)>;
 enum Check {
     /// A check that needs no history, and whose violation makes the node unready at once.
     Readiness(fn(&NodeReport) -> Violations),
-    Cluster(fn(&RuleInput<'_>) -> Violations),
+    WholeCluster(fn(&RuleInput<'_>) -> Violations),
     Node(fn(&RuleInput<'_>) -> Option<String>),
     /// A check of each core. The message is prefixed with the node and core.
-    Core(fn(&RuleInput<'_>, &CoreReport) -> Option<String>),
-    Peer(fn(&RuleInput<'_>, &PeerReport) -> Option<String>),
+    PerCore(fn(&RuleInput<'_>, &CoreReport) -> Option<String>),
+    PerPeer(fn(&RuleInput<'_>, &PeerReport) -> Option<String>),
     /// A check of each local replica. The message is prefixed with the node.
-    Replica(fn(&Replica<'_>) -> Option<String>),
+    PerReplica(fn(&ReplicaHealthFields<'_>) -> Option<String>),
     /// A check of each local replica that leads its group.
-    Leader(fn(&RuleInput<'_>, &GroupStatus) -> Option<String>),
-    Members(fn(&LedGroup<'_>) -> Violations),
+    PerLeaderReplica(fn(&RuleInput<'_>, &GroupStatus) -> Option<String>),
+    GroupMembership(fn(&LedGroup<'_>) -> Violations),
     /// A check of a counter's increase over the last minute: `(threshold, event name, counter getter)`.
     CounterRate(u64, &'static str, fn(&Sample) -> u64),
     /// A rule that fires when a core or node sends no status report. It has no check function.
     MissingReport,
     /// A rule that compares all nodes' summaries, so it runs only when an overview is requested.
-    CrossNode,
+    CompareAllNodes,
 }
 
 /// Iterates over all health rules, with those for root causes before those for their symptoms.
@@ -159,16 +159,16 @@ pub fn all_rules() -> impl Iterator<Item = &'static Rule> {
 /// Applies the rules about a group's members.
 pub fn check_group(group: &LedGroup<'_>) -> Vec<Finding> {
     let apply = |rule: &Rule| match rule.check {
-        Check::Members(check) => rule.to_findings(check(group)),
+        Check::GroupMembership(check) => rule.to_findings(check(group)),
         _ => Vec::new(),
     };
     all_rules().flat_map(apply).collect()
 }
 
 /// Evaluates the per-replica health rules for one replica on `node`, and returns the violations.
-pub fn check_replica(node: NodeId, replica: &Replica<'_>) -> Vec<Finding> {
+pub fn check_replica(node: NodeId, replica: &ReplicaHealthFields<'_>) -> Vec<Finding> {
     let apply = |rule: &Rule| match rule.check {
-        Check::Replica(check) => rule.to_findings(replica.run_check(node, check)),
+        Check::PerReplica(check) => rule.to_findings(replica.run_check(node, check)),
         _ => Vec::new(),
     };
     all_rules().flat_map(apply).collect()
@@ -176,18 +176,18 @@ pub fn check_replica(node: NodeId, replica: &Replica<'_>) -> Vec<Finding> {
 
 /// Whether [`check_group`] applies the rule with this name.
 pub fn is_membership_rule(name: &str) -> bool {
-    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Members(_)))
+    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::GroupMembership(_)))
 }
 
 /// Whether the rule `name` can be evaluated from a node's `/readyz` and the replicas in its `/status`.
-pub fn is_status_rule(name: &str) -> bool {
-    let shows = |rule: &Rule| matches!(rule.check, Check::Readiness(_) | Check::Replica(_));
+pub fn needs_only_node_status(name: &str) -> bool {
+    let shows = |rule: &Rule| matches!(rule.check, Check::Readiness(_) | Check::PerReplica(_));
     all_rules().any(|rule| rule.name == name && shows(rule))
 }
 
 /// Whether the health rule `name` reports problems with a peer rather than with this node.
 pub(crate) fn is_about_peer(name: &str) -> bool {
-    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::Peer(_)))
+    all_rules().any(|rule| rule.name == name && matches!(rule.check, Check::PerPeer(_)))
 }
 
 pub(crate) fn decides_readiness(name: &str) -> bool {
@@ -207,7 +207,7 @@ impl NodeReport {
 
 impl Rule {
     /// Creates a finding of this rule, for a violation that the caller detected itself.
-    pub fn finding(&self, subject: impl Display, message: String) -> Finding {
+    pub fn new_finding(&self, subject: impl Display, message: String) -> Finding {
         Finding { rule: self.name, subject: subject.to_string(), message }
     }
 
@@ -228,28 +228,32 @@ impl Rule {
         let RuleInput { node, report, .. } = *input;
         match self.check {
             Check::Readiness(check) => self.to_findings(check(report)),
-            Check::Cluster(check) => self.to_findings(check(input)),
+            Check::WholeCluster(check) => self.to_findings(check(input)),
             Check::Node(check) => self.to_findings(violation_for(node, check(input))),
-            Check::Core(check) => self.to_findings(report.cores.iter().filter_map(|core| {
+            Check::PerCore(check) => self.to_findings(report.cores.iter().filter_map(|core| {
                 let (message, core) = (check(input, core)?, core.status.core.0);
                 Some((format!("{node}/c{core}"), format!("core {core} of {node} {message}")))
             })),
-            Check::Peer(check) => self.to_findings(
+            Check::PerPeer(check) => self.to_findings(
                 report.peers.iter().filter_map(|it| violation_for(it.node, check(input, it))),
             ),
-            Check::Replica(check) => self.to_findings(
-                report.replicas().filter_map(|it| Replica::from_status(it).run_check(node, check)),
+            Check::PerReplica(check) => self.to_findings(
+                report
+                    .replicas()
+                    .filter_map(|it| ReplicaHealthFields::from_status(it).run_check(node, check)),
             ),
-            Check::Leader(check) => self.to_findings(
+            Check::PerLeaderReplica(check) => self.to_findings(
                 report.led_groups().filter_map(|(_, it)| violation_for(it.group, check(input, it))),
             ),
-            Check::Members(check) => self.to_findings(led_groups(report).flat_map(|it| check(&it))),
+            Check::GroupMembership(check) => {
+                self.to_findings(led_groups(report).flat_map(|it| check(&it)))
+            }
             Check::CounterRate(min, event, counter) => {
                 let count = input.last_minute.increase(counter);
                 let message = || format!("{node}: {event} in the last minute: {count}");
                 self.to_findings(violation_for(node, (count >= min).then(message)))
             }
-            Check::MissingReport | Check::CrossNode => Vec::new(),
+            Check::MissingReport | Check::CompareAllNodes => Vec::new(),
         }
     }
 
@@ -285,7 +289,7 @@ impl Severity {
     }
 }
 
-impl Replica<'_> {
+impl ReplicaHealthFields<'_> {
     fn from_status(status: &GroupStatus) -> Self {
         let GroupStatus { group, doubt, quarantined, recovering, stalled, .. } = *status;
         let lanes = status.lanes.iter().map(|it| LaneLag { lane: it.lane, lag_us: it.lag_us });
@@ -295,7 +299,7 @@ impl Replica<'_> {
     fn run_check(
         &self,
         node: NodeId,
-        check: fn(&Replica<'_>) -> Option<String>,
+        check: fn(&ReplicaHealthFields<'_>) -> Option<String>,
     ) -> Option<(String, String)> {
         check(self).map(|message| (format!("{}/{node}", self.group), format!("{node}: {message}")))
     }

@@ -23,7 +23,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "Another node was lost three times within a minute",
         remedy: "Look for crashes in its log, and for packet loss.",
-        check: Check::Peer(|facts, peer| {
+        check: Check::PerPeer(|facts, peer| {
             let losses = facts
                 .last_minute
                 .increase(|it| it.report.peer(peer.node).map_or(0, |it| it.losses));
@@ -38,7 +38,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A round trip to another node takes over 400 ms",
         remedy: "Check the network and the load of both nodes.",
-        check: Check::Peer(|facts, peer| {
+        check: Check::PerPeer(|facts, peer| {
             let (from, to, millis) = (facts.node, peer.node, peer.round_trip?.0 / 1_000);
             (millis > 400).then(|| format!("a round trip from {from} to {to} takes {millis} ms"))
         }),
@@ -50,7 +50,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A node's clock is over 500 ms from the median",
         remedy: "Check its time synchronisation.",
-        check: Check::Cluster(skewed_clocks),
+        check: Check::WholeCluster(skewed_clocks),
     },
     Rule {
         name: "client_port_unreachable",
@@ -59,7 +59,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1m"),
         condition: "Another node is up, but commands cannot be forwarded to its client address",
         remedy: "Check its `--client-addr` and `--join-as`, its limit on clients, and the network to that port.",
-        check: Check::Peer(|RuleInput { report, .. }, &PeerReport { node, up, watched, .. }| {
+        check: Check::PerPeer(|RuleInput { report, .. }, &PeerReport { node, up, watched, .. }| {
             let fails =
                 report.cores.iter().any(|core| core.meters.unresponsive_nodes.contains(&node));
             let address = &report.map.node(node)?.client_address;
@@ -75,7 +75,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("15m"),
         condition: "Another node has no `--resp-addr`, so others stand in for it with cluster clients",
         remedy: "Restart it with `--resp-addr`.",
-        check: Check::Peer(|facts, peer| {
+        check: Check::PerPeer(|facts, peer| {
             let lacks = facts.report.redirects_redis && peer.up && !peer.serves_redis;
             let problem = "serves no Redis clients in cluster mode: other nodes forward to it";
             lacks.then(|| format!("{} {problem}", peer.node))
@@ -157,7 +157,7 @@ pub const NODE_REFUSED: Rule = Rule {
     alert_after: Some("1m"),
     condition: "A node connects with another data directory than it had",
     remedy: "Mount its disk, or replace the node if the data is lost.",
-    check: Check::Cluster(refused_nodes),
+    check: Check::WholeCluster(refused_nodes),
 };
 
 /// The rule for an unreachable node. `ctl health` also evaluates it directly.
@@ -168,7 +168,7 @@ pub const NODE_DOWN: Rule = Rule {
     alert_after: Some("1m"),
     condition: "Another node is unreachable",
     remedy: "Start it, or check the network to its peer port.",
-    check: Check::Peer(|facts, peer| {
+    check: Check::PerPeer(|facts, peer| {
         let is_lost =
             facts.report.outlook.as_ref().is_some_and(|it| it.policy.lost.contains(&peer.node));
         let more =
@@ -186,14 +186,14 @@ pub const DRAINED_NODE_DOWN: Rule = Rule {
     alert_after: Some("1h"),
     condition: "A node that was drained is unreachable",
     remedy: "No data depends on it. If it is gone for good, run `sunstar ctl decommission`.",
-    check: Check::Peer(|facts, peer| {
+    check: Check::PerPeer(|facts, peer| {
         (!peer.up && is_drained(&facts.report.map, peer.node))
-            .then(|| drained_down_message(peer.node))
+            .then(|| drained_node_down_message(peer.node))
     }),
 };
 
 /// The message of [`DRAINED_NODE_DOWN`].
-pub fn drained_down_message(node: NodeId) -> String {
+pub fn drained_node_down_message(node: NodeId) -> String {
     format!("{node} is drained and down")
 }
 
@@ -231,10 +231,10 @@ const REDIS_MODES_DIFFER: Rule = Rule {
     alert_after: None,
     condition: "Some nodes have a listener for plain or for cluster clients that others lack. Only the page and `ctl health` show this",
     remedy: "Unless this is intended, restart the nodes with the same kinds of listener (`--resp-plain-addr`, `--resp-addr`, `--resp-forward`).",
-    check: Check::CrossNode,
+    check: Check::CompareAllNodes,
 };
 
-pub(crate) fn check_redis_modes<'a>(
+pub(crate) fn check_redis_modes_agree<'a>(
     reporter: NodeId,
     nodes: impl Iterator<Item = (NodeId, &'a [RedisListener])>,
 ) -> Option<Problem> {

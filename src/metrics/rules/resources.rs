@@ -39,7 +39,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("30s"),
         condition: "A log write has been in flight for 5 seconds",
         remedy: "Check the device and the kernel log.",
-        check: Check::Core(|_, core| {
+        check: Check::PerCore(|_, core| {
             let seconds = core.meters.oldest_write_age.0 / 1_000_000;
             (seconds >= 5).then(|| format!("has waited {seconds} s for a log write"))
         }),
@@ -91,7 +91,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("30s"),
         condition: "A replica applies nothing, because its node has no memory for the next entry",
         remedy: "Raise `--memory`, delete keys or move groups to other nodes.",
-        check: Check::Replica(|it| {
+        check: Check::PerReplica(|it| {
             it.stalled.then(|| format!("its replica of {} waits for memory", it.group))
         }),
     },
@@ -102,8 +102,8 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A core stalled for over a second three times within a minute",
         remedy: "Look for CPU throttling, swapping or a paused machine.",
-        check: Check::Core(|facts, core| {
-            let stalls = facts.last_minute.core_increase(core, |it| it.stalls);
+        check: Check::PerCore(|facts, core| {
+            let stalls = facts.last_minute.counter_increase_on_core(core, |it| it.stalls);
             (stalls >= 3).then(|| format!("stalled {stalls} times in the last minute"))
         }),
     },
@@ -114,7 +114,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("15m"),
         condition: "A core was over 90% busy during the last minute",
         remedy: "Spread the load over more groups, cores or nodes.",
-        check: Check::Core(|facts, core| {
+        check: Check::PerCore(|facts, core| {
             let percent = facts.last_minute.busy_percent(core);
             (percent > 90).then(|| format!("is {percent}% busy"))
         }),

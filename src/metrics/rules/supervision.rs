@@ -14,7 +14,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("30m"),
         condition: "There are three zones or more, and a group of several replicas has no majority without one of them",
         remedy: "See `sunstar ctl plan`. Give every zone a node that is up.",
-        check: Check::Cluster(|facts| check_master_status(facts, indispensable_zones)),
+        check: Check::WholeCluster(|facts| check_master_status(facts, indispensable_zones)),
     },
     Rule {
         name: "backup_missing",
@@ -23,7 +23,9 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("5m"),
         condition: "A scheduled backup has failed, or is late by half of its period and a minute; or `backup --follow` has added no cut for 30 seconds",
         remedy: "See `sunstar ctl backups`. Check the location, or start the command again.",
-        check: Check::Cluster(|facts| check_master_status(facts, |_, it| missing_backups(it))),
+        check: Check::WholeCluster(|facts| {
+            check_master_status(facts, |_, it| check_backup_problems(it))
+        }),
     },
     Rule {
         name: "plan_paused",
@@ -32,7 +34,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1d"),
         condition: "The cluster's own steps are paused",
         remedy: "Run `sunstar ctl plan --resume`.",
-        check: Check::Cluster(|facts| {
+        check: Check::WholeCluster(|facts| {
             check_master_status(facts, |_, it| {
                 let message = || "the cluster repairs and balances nothing".to_owned();
                 Vec::from_iter(violation_for("", it.policy.is_paused.then(message)))
@@ -46,7 +48,7 @@ pub(super) const RULES: &[Rule] = &[
         alert_after: Some("1d"),
         condition: "A node is marked as away, and would not be replaced",
         remedy: "When its maintenance is over, run `sunstar ctl back`.",
-        check: Check::Cluster(|facts| {
+        check: Check::WholeCluster(|facts| {
             check_master_status(facts, |_, it| {
                 let away = it.policy.away.iter();
                 away.map(|node| (node.to_string(), format!("{node} is marked as away"))).collect()
@@ -71,7 +73,7 @@ fn indispensable_zones(input: &RuleInput<'_>, plan_status: &PlanStatus) -> Viola
     zones.iter().map(|zone| (zone.zone.clone(), zone_loss_text(zone))).collect()
 }
 
-fn missing_backups(plan_status: &PlanStatus) -> Violations {
+fn check_backup_problems(plan_status: &PlanStatus) -> Violations {
     let problems = &plan_status.backups.troubles;
     Vec::from_iter(violation_for("", (!problems.is_empty()).then(|| problems.join("; "))))
 }

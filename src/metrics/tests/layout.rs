@@ -4,7 +4,7 @@ use sunstar_base::Micros;
 
 use super::{healthy_report, run_monitor, test_map};
 use crate::keys::node_load;
-use crate::sample::SampleSpan;
+use crate::sample::SampleInterval;
 use crate::{HostStats, KeyPlacementReport, Sample};
 
 #[test]
@@ -28,7 +28,7 @@ fn idle_cpus_are_spare_only_within_the_quota() {
         let later = HostStats { cpu_time, cpu_quota, idle_time, ..HostStats::default() };
         let [from, to] =
             &[HostStats::default(), later].map(|host| Sample::new(healthy_report(), host));
-        node_load(&SampleSpan { from, to, duration: Micros::from_secs(2) }).spare_cpu
+        node_load(&SampleInterval { from, to, duration: Micros::from_secs(2) }).spare_cpu
     };
     assert_eq!([spare(None), spare(Some(2))], [10_000_000, 500_000]);
 }

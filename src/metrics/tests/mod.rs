@@ -13,8 +13,8 @@ use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::{GroupMembers, GroupStatus, MemberProgress};
 
 use crate::{
-    CoreReport, HealthDigest, HostStats, Monitor, NodeReport, PeerReport, SAMPLE_INTERVAL, Sample,
-    SecurityReport,
+    CoreReport, HealthDigest, HealthMonitor, HostStats, NodeReport, PeerReport, SAMPLE_INTERVAL,
+    Sample, SecurityReport,
 };
 
 const START_UNIX_SECS: u64 = 1_800_000_000;
@@ -70,7 +70,7 @@ fn healthy_report() -> NodeReport {
 
 /// Feeds `count` healthy samples to a monitor and returns its results. `change` modifies each sample, given its number.
 fn run_monitor(count: u64, change: impl Fn(&mut Sample, u64)) -> Vec<HealthDigest> {
-    let mut monitor = Monitor::new(NodeId(1));
+    let mut monitor = HealthMonitor::new(NodeId(1));
     let digest = |number| {
         let mut sample = Sample::new(healthy_report(), HostStats::default());
         change(&mut sample, number);

@@ -22,12 +22,12 @@ fn busy_digest(samples: u64) -> HealthDigest {
 
 fn overview_json(own: HealthDigest, peers: Vec<(PeerReport, Vec<u8>)>) -> Value {
     let survey = ClusterHealth {
-        master_response: None,
+        shard_master_status: None,
         node: NodeId(1),
         cluster: ClusterId(7),
         wall_time: WallTime(own.at_ms * 1_000),
         map: test_map(peers.len() as u64 + 1, 1),
-        own_digest: Arc::new(own),
+        own_health_digest: Arc::new(own),
         peers: peers.into_iter().map(|(peer, bytes)| (peer, Some(bytes.into()))).collect(),
         is_complete: true,
     };
@@ -39,9 +39,10 @@ fn command_rates(overview: &Value) -> Vec<u64> {
 }
 
 #[test]
-fn rates_sum_despite_clock_skew_and_down_nodes_add_only_history() {
+fn overview_sums_rates_across_skewed_clocks_and_keeps_down_node_history() {
     let clock = Some(ClockOffset { ahead_us: 3_600_000_000, within_us: 0 });
-    let ahead = (PeerReport { clock, ..peer(2) }, busy_digest(5).shift_times(3_600_000).encode());
+    let ahead =
+        (PeerReport { clock, ..peer(2) }, busy_digest(5).shift_timestamps(3_600_000).encode());
     let dead = (PeerReport { up: false, ..peer(3) }, busy_digest(3).encode());
     let overview = overview_json(busy_digest(5), vec![ahead, dead]);
     assert_eq!(command_rates(&overview), [150, 150, 100, 100]);
@@ -102,7 +103,7 @@ fn cross_group_load_is_shown_only_for_nodes_that_have_any() {
     let mut digests = run_monitor(3, |it, n| {
         let cross = &mut it.report.cores[0].meters.txn_stats;
         (cross.committed, cross.conflicts) = (100 * n, 6 * n);
-        (cross.prepared_slots, cross.oldest_prepare_ms) = (4, 1_500);
+        (cross.slots_with_prepared_txns, cross.oldest_prepare_ms) = (4, 1_500);
     });
     let overview = overview_json(busy_digest(3), vec![(peer(2), digests.pop().unwrap().encode())]);
     assert_eq!(overview["nodes"][0]["load"].get("cross_group"), None);

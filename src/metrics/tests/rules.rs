@@ -5,7 +5,7 @@ use sunstar_placement::{GroupInfo, ShardMap};
 use sunstar_reactor::{GroupStatus, LaneStatus};
 
 use super::{START_UNIX_SECS, healthy_report, peer, run_monitor, test_map};
-use crate::{HealthDigest, HostStats, Monitor, PeerReport, Sample};
+use crate::{HealthDigest, HealthMonitor, HostStats, PeerReport, Sample};
 
 fn violations(digest: &HealthDigest) -> Vec<&str> {
     digest.problem_counts.keys().map(String::as_str).collect()
@@ -171,7 +171,7 @@ fn thousands_of_problems_are_counted_and_a_few_are_listed() {
 
 #[test]
 fn a_silent_core_is_a_problem_until_it_answers() {
-    let mut monitor = Monitor::new(NodeId(1));
+    let mut monitor = HealthMonitor::new(NodeId(1));
     let mut observe = |sample| violations(&monitor.observe(Time(0), WallTime(0), sample)).concat();
     assert_eq!([None, None, None].map(&mut observe), ["", "", "core_unresponsive"]);
     assert_eq!(observe(Some(Sample::new(healthy_report(), HostStats::default()))), "");

@@ -12,14 +12,15 @@ pub struct NewCluster {
     pub nodes: Vec<NodeInfo>,
     /// The number of groups.
     pub groups: u32,
-    /// The random half of the cluster ID; `None` to allow a downgrade to a release that derives the ID from settings.
+    /// The random half of the cluster ID. With `None`, the ID follows from the settings alone, as in older releases, so
+    /// that a downgrade stays possible.
     pub random_id_bits: Option<u32>,
 }
 
 /// The cluster in which a node starts.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct StartingCluster {
+pub struct StartupClusterInfo {
     /// The cluster's identity.
     pub cluster: ClusterId,
     /// The settings for creating the cluster, with their hash computed for its actual number of Raft logs per group.
@@ -27,7 +28,7 @@ pub struct StartingCluster {
     /// The number of initial groups; 0 if this data directory must bootstrap none of them.
     pub groups: u32,
     /// The map to start with.
-    pub map: ShardMap,
+    pub shard_map: ShardMap,
 }
 
 impl Bootstrap {
@@ -35,12 +36,12 @@ impl Bootstrap {
     ///
     /// # Errors
     /// If that map cannot be read, or the first nodes cannot have the cluster's groups and lanes.
-    pub fn starting_cluster<E: ToString>(
+    pub fn cluster_for_start_mode<E: ToString>(
         &self,
         origin: StartMode,
         NewCluster { nodes, groups, random_id_bits }: NewCluster,
         decode: impl FnOnce(&[u8]) -> Result<ShardMap, E>,
-    ) -> Result<StartingCluster, String> {
+    ) -> Result<StartupClusterInfo, String> {
         let founders = self.founding_config.founders;
         let cluster = match origin {
             StartMode::Founder if let Some(bits) = random_id_bits => {
@@ -51,13 +52,14 @@ impl Bootstrap {
         };
         let began = self.parameters_of(cluster).expect("only a cluster that fits is chosen");
         let groups = if matches!(origin, StartMode::Member(..)) { 0 } else { began.groups };
-        let map = if let StartMode::Member(_, Some(bytes)) = origin {
+        let shard_map = if let StartMode::Member(_, Some(bytes)) = origin {
             decode(&bytes).map_err(|error| error.to_string())?
         } else {
-            let map = ShardMap::initial(nodes, began.groups).map_err(|error| error.to_string())?;
-            map.with_lanes(began.lanes).map_err(|error| error.to_string())?
+            let shard_map =
+                ShardMap::initial(nodes, began.groups).map_err(|error| error.to_string())?;
+            shard_map.with_lanes(began.lanes).map_err(|error| error.to_string())?
         };
         let founding_config = FoundingConfig { founders: began.founders, ..self.founding_config };
-        Ok(StartingCluster { cluster, founding_config, groups, map })
+        Ok(StartupClusterInfo { cluster, founding_config, groups, shard_map })
     }
 }

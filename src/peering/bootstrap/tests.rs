@@ -7,13 +7,13 @@ use super::*;
 const SECOND: Micros = Micros::from_secs(1);
 const N1: NodeId = NodeId(1);
 
-fn founders(count: u64) -> Founders {
+fn founders(count: u64) -> FoundingConfigHash {
     lane_counts(count).founders(1).unwrap()
 }
 
-fn lane_counts(count: u64) -> InitialLaneCounts {
+fn lane_counts(count: u64) -> PossibleLaneCounts {
     let nodes: Vec<_> = (1..=count).map(|id| (NodeId(id), "")).collect();
-    InitialLaneCounts::new("sunstar", &nodes, None)
+    PossibleLaneCounts::new("sunstar", &nodes, None)
 }
 
 /// Creates a node with an empty data directory, as one of `count` initial nodes.

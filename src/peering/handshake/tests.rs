@@ -25,14 +25,8 @@ fn valid_hello() -> PeerHello {
 }
 
 fn valid_reply() -> PeerHelloReply {
-    PeerHelloReply {
-        protocol: PROTOCOL_VERSION,
-        cluster: ClusterId(7),
-        node: NodeId(2),
-        incarnation: Incarnation(80),
-        smp: 2,
-        ..PeerHelloReply::default()
-    }
+    let PeerHello { protocol, cluster, node, incarnation, smp, .. } = valid_hello();
+    PeerHelloReply { protocol, cluster, node, incarnation, smp, ..PeerHelloReply::default() }
 }
 
 #[test]

@@ -8,29 +8,29 @@ use sunstar_base::{CoreId, Incarnation, NodeId, Time, WallTime};
 use sunstar_wire::frame::{Frame, FrameKind};
 use sunstar_wire::handshake::{PeerHelloReply, Ping};
 
-use super::{PeerNode, Peering, SocketRole};
+use super::{PeerNodeStatus, Peering, SocketRole};
 use crate::clock_offset::ClockOffset;
 use crate::detector::{Action, silence_max};
 use crate::incarnations::IncarnationRecord;
-use crate::output::{DialPurpose, Ending, Output, PeerEvent, ReachedNode};
-use crate::registry::{NoSpace, Storage};
+use crate::output::{DialPurpose, Output, PeerCloseReason, PeerEvent, ReachedNode};
+use crate::registry::{IncarnationStorage, NoSpace};
 
 impl<S: Copy + Ord> Peering<S> {
     /// Handles an event about a peer, sent by another core.
     pub fn handle_event(&mut self, now: Time, event: PeerEvent) {
         match event {
             PeerEvent::Up(reached, [resp_address, plain_address]) => {
-                let ReachedNode { node, incarnation, smp, .. } = reached;
-                let peer = PeerNode {
+                let ReachedNode { node, incarnation, core_count, .. } = reached;
+                let peer = PeerNodeStatus {
                     up: true,
-                    up_at: now,
+                    came_up_at: now,
                     down_since: now,
                     incarnation,
-                    smp,
+                    core_count,
                     resp_address,
                     plain_address,
                     down_count: self.nodes.get(&node).map_or(0, |before| before.down_count),
-                    ..PeerNode::default()
+                    ..PeerNodeStatus::default()
                 };
                 if self.nodes.insert(node, peer).is_some_and(|before| before.is_unmonitored) {
                     // An unmonitored node may have restarted unnoticed, so report it down first.
@@ -49,20 +49,20 @@ impl<S: Copy + Ord> Peering<S> {
                 self.drop_links(now, node);
                 self.outputs.push_back(Output::NodeDown(node));
             }
-            PeerEvent::Unmonitored(node) => {
+            PeerEvent::MonitoringStopped(node) => {
                 if let Some(peer) = self.nodes.get_mut(&node) {
                     (peer.is_unmonitored, peer.clock_offset, peer.round_trip) = (true, None, None);
                 }
                 self.digests.cancel_request(node);
             }
-            PeerEvent::MonitoringReleased(_) | PeerEvent::MonitoringNeeded(_)
+            PeerEvent::MonitoringUnneeded(_) | PeerEvent::MonitoringNeeded(_)
                 if self.settings.core != CoreId(0) => {}
-            PeerEvent::MonitoringReleased(node) => self.release_monitoring(now, node),
+            PeerEvent::MonitoringUnneeded(node) => self.stop_monitoring_if_unneeded(now, node),
             PeerEvent::MonitoringNeeded(node) => self.resume_monitoring(now, node),
             // Close the replaced node's inbound connections, so that a new handshake checks its data directory ID.
             PeerEvent::IncarnationReplaced(node) => {
                 let is_from_node = |role: SocketRole| role.inbound_node() == Some(node);
-                self.close_all(now, is_from_node, || Ending::Superseded);
+                self.close_all(now, is_from_node, || PeerCloseReason::Superseded);
             }
         }
     }
@@ -76,10 +76,10 @@ impl<S: Copy + Ord> Peering<S> {
         (now, wall): (Time, WallTime),
         node: NodeId,
         incarnation: Incarnation,
-        store: &mut dyn Storage,
+        store: &mut dyn IncarnationStorage,
     ) -> Result<(), NoSpace> {
         if self.incarnation_store.replace(wall.0 / 1_000_000, node, incarnation, store)? {
-            self.node_replaced(now, node);
+            self.handle_node_replaced(now, node);
         }
         Ok(())
     }
@@ -93,10 +93,10 @@ impl<S: Copy + Ord> Peering<S> {
             match action {
                 Action::Nothing => {}
                 Action::Connect => self.dial(now, DialPurpose::Detector(node)),
-                Action::Close(socket) => self.close(now, socket, Ending::NodeDown),
+                Action::CloseSocket(socket) => self.close(now, socket, PeerCloseReason::NodeDown),
                 Action::Ping(socket, number) => {
                     let replaced = self.incarnations().replacements();
-                    let wants_digest = self.digests.should_request(node, number);
+                    let wants_digest = self.digests.should_request_in_ping(node, number);
                     let ping = Ping { number, replaced, wants_digest, ..Ping::default() };
                     self.send(socket, |bytes| ping.encode(bytes));
                 }
@@ -110,8 +110,8 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         node: NodeId,
         frame: &Frame<'_>,
-        store: &mut dyn Storage,
-    ) -> Result<(), Ending> {
+        store: &mut dyn IncarnationStorage,
+    ) -> Result<(), PeerCloseReason> {
         let mut reply = PeerHelloReply::parse(frame)?;
         let PeerHelloReply { incarnation, smp, .. } = reply;
         if let Some((epoch, bytes)) = reply.map.take()
@@ -120,19 +120,21 @@ impl<S: Copy + Ord> Peering<S> {
         {
             self.outputs.push_back(Output::MapReceived(epoch, bytes));
         }
-        // Check the reply's cluster ID, because a cluster that has removed this node never connects to it.
+        // Check the cluster ID in replies too, not only on incoming connections: a cluster that has removed this node
+        // never connects to it.
         if reply.node == node {
-            self.check_cluster_of(node, reply.cluster);
+            self.check_peer_cluster_id(node, reply.cluster);
         }
         self.check_hello_reply(node, &reply)?;
         let admitted = self.incarnation_store.admit(now, node, incarnation, store);
-        admitted.map_err(|error| Ending::Refused(error.to_string()))?;
-        self.socket_roles.insert(socket, SocketRole::Answered(DialPurpose::Detector(node)));
+        admitted.map_err(|error| PeerCloseReason::Refused(error.to_string()))?;
+        self.socket_roles
+            .insert(socket, SocketRole::OutboundEstablished(DialPurpose::Detector(node)));
         self.detectors.get_mut(&node).expect("a detector outlives its socket").mark_up(now, socket);
         tracing::info!(%node, %incarnation, smp, "node up");
         let is_first_incarnation = self.incarnations().is_first(node);
         let addresses = [reply.resp_address, reply.plain_address];
-        let reached = ReachedNode { node, incarnation, is_first_incarnation, smp };
+        let reached = ReachedNode { node, incarnation, is_first_incarnation, core_count: smp };
         self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         Ok(())
     }
@@ -144,8 +146,8 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         from: NodeId,
         frame: &Frame<'_>,
-        store: &mut dyn Storage,
-    ) -> Result<(), Ending> {
+        store: &mut dyn IncarnationStorage,
+    ) -> Result<(), PeerCloseReason> {
         let Ping { number, replaced, wants_digest, .. } = parse_ping(FrameKind::Ping, frame)?;
         if self.clone_detector.record_ping(from, socket) {
             tracing::error!(
@@ -164,7 +166,7 @@ impl<S: Copy + Ord> Peering<S> {
             } else if self.nodes.contains_key(&replacement.node)
                 && self.incarnation_store.merge(&replacement, store)
             {
-                self.node_replaced(now, replacement.node);
+                self.handle_node_replaced(now, replacement.node);
             }
         }
         Ok(())
@@ -176,7 +178,7 @@ impl<S: Copy + Ord> Peering<S> {
         wall: WallTime,
         node: NodeId,
         frame: &Frame<'_>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), PeerCloseReason> {
         let pong = parse_ping(FrameKind::Pong, frame)?;
         let detector = self.detectors.get_mut(&node).expect("a detector outlives its socket");
         detector.record_pong(now);
@@ -185,7 +187,8 @@ impl<S: Copy + Ord> Peering<S> {
         peer.round_trip = Some(detector.round_trip_min(now, pong.number));
         if let Some(round_trip) = detector.round_trip(now, pong.number) {
             let newer = ClockOffset::from_round_trip(pong.clock, wall, round_trip);
-            peer.clock_offset = Some(peer.clock_offset.map_or(newer, |known| known.refine(newer)));
+            peer.clock_offset =
+                Some(peer.clock_offset.map_or(newer, |known| known.pick_more_precise(newer)));
         }
         Ok(())
     }
@@ -197,12 +200,13 @@ impl<S: Copy + Ord> Peering<S> {
             || self.nodes.get(&node).is_some_and(|peer| peer.up || peer.is_unmonitored)
         {
             tracing::info!(%node, "node down");
-            self.close_all(now, |role| role == SocketRole::DetectorIn(node), || Ending::NodeDown);
+            let pings = SocketRole::InboundDetector(node);
+            self.close_all(now, |role| role == pings, || PeerCloseReason::NodeDown);
             self.broadcast_event(now, PeerEvent::Down(node));
         }
     }
 
-    fn node_replaced(&mut self, now: Time, node: NodeId) {
+    fn handle_node_replaced(&mut self, now: Time, node: NodeId) {
         let IncarnationRecord { incarnation, generation } =
             self.incarnations().known(node).expect("just stored");
         tracing::warn!(%node, %incarnation, generation, "another incarnation of the node is let in");
@@ -216,14 +220,19 @@ impl<S: Copy + Ord> Peering<S> {
         self.broadcast_event(now, PeerEvent::IncarnationReplaced(node));
         let Some(peer) = self.nodes.get(&node).filter(|peer| peer.up) else { return };
         if peer.incarnation == incarnation {
-            // This data directory was mistaken for the node's original one, so announce the node again as replaced.
-            let reached =
-                ReachedNode { node, incarnation, is_first_incarnation: false, smp: peer.smp };
+            // The node is already up with its new data directory, but was announced as having its original one. Correct
+            // that.
+            let reached = ReachedNode {
+                node,
+                incarnation,
+                is_first_incarnation: false,
+                core_count: peer.core_count,
+            };
             let addresses = [peer.resp_address.clone(), peer.plain_address.clone()];
             self.broadcast_event(now, PeerEvent::Up(reached, addresses));
         } else {
-            let detector = SocketRole::Answered(DialPurpose::Detector(node));
-            self.close_all(now, |role| role == detector, || Ending::Superseded);
+            let detector = SocketRole::OutboundEstablished(DialPurpose::Detector(node));
+            self.close_all(now, |role| role == detector, || PeerCloseReason::Superseded);
         }
     }
 
@@ -233,6 +242,6 @@ impl<S: Copy + Ord> Peering<S> {
     }
 }
 
-fn parse_ping(kind: FrameKind, frame: &Frame<'_>) -> Result<Ping, Ending> {
-    if frame.kind == kind { Ok(Ping::parse(frame)?) } else { Err(Ending::UnexpectedFrame) }
+fn parse_ping(kind: FrameKind, frame: &Frame<'_>) -> Result<Ping, PeerCloseReason> {
+    if frame.kind == kind { Ok(Ping::parse(frame)?) } else { Err(PeerCloseReason::UnexpectedFrame) }
 }

@@ -1,6 +1,6 @@
-//! Fetches other nodes' parts of the status page, on the failure detector's pings.
+//! Fetches other nodes' status summaries (digests) for the status page, piggybacked on failure detector pings.
 //!
-//! Nothing is sent unless somebody asks. A digest is opaque here. An older program answers without one.
+//! Summaries are sent only on request, and are opaque bytes here. Nodes of older releases answer without one.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use super::Peering;
 /// The maximum size of a ping reply's body. It fits the status digest of a node that leads every possible group.
 pub(super) const PONG_BODY_MAX: usize = 2 << 20;
 
-/// A status digest is cached for this long, plus `CACHE_TTL_PER_NODE` for each node, so that at most 20 are fetched per
+/// A status digest is cached for this long, plus `EXTRA_CACHE_TTL_PER_NODE` for each node, so that at most 20 are fetched per
 /// second on average.
 const CACHE_TTL: Micros = Micros::from_secs(1);
-const CACHE_TTL_PER_NODE: Micros = Micros::from_millis(50);
+const EXTRA_CACHE_TTL_PER_NODE: Micros = Micros::from_millis(50);
 
 #[derive(Debug, Default)]
 pub(super) struct StatusDigests {
@@ -29,15 +29,15 @@ pub(super) struct StatusDigests {
 }
 
 impl<S: Copy + Ord> Peering<S> {
-    /// On core 0: sets this node's status digest. An oversized one is dropped, because peers would close the connection.
+    /// On core 0: sets the health summary that peers fetch. An oversized one is dropped, as they would disconnect.
     pub fn publish_digest(&mut self, digest: Vec<u8>) {
         let fits = digest.len() + HANDSHAKE_BODY_MAX <= PONG_BODY_MAX;
         self.digests.own_digest = if fits { digest } else { Vec::new() };
     }
 
     /// On core 0: starts fetching the missing or stale status digests. Unmonitored nodes are connected to for a while.
-    pub fn request_status_digests(&mut self, now: Time) {
-        let kept = Micros(CACHE_TTL.0 + CACHE_TTL_PER_NODE.0 * self.nodes.len() as u64);
+    pub fn request_digests(&mut self, now: Time) {
+        let kept = Micros(CACHE_TTL.0 + EXTRA_CACHE_TTL_PER_NODE.0 * self.nodes.len() as u64);
         let up = self.nodes.iter().filter(|(_, peer)| peer.up);
         for node in up.map(|(&node, _)| node).collect::<Vec<_>>() {
             self.mark_used(now, node);
@@ -60,7 +60,7 @@ impl<S: Copy + Ord> Peering<S> {
 
 impl StatusDigests {
     /// Whether ping `number` should ask `node` for its status summary.
-    pub(super) fn should_request(&mut self, node: NodeId, number: u64) -> bool {
+    pub(super) fn should_request_in_ping(&mut self, node: NodeId, number: u64) -> bool {
         let request = self.pending_requests.get_mut(&node);
         request.is_some_and(|ping| *ping.get_or_insert(number) == number)
     }

@@ -9,26 +9,27 @@ use sunstar_wire::handshake::{
 
 use super::{Peering, Settings, SocketRole};
 use crate::handshake::LocalNode;
-use crate::output::{DialPurpose, Ending, InboundLink, Output};
-use crate::registry::Storage;
+use crate::output::PeerCloseReason::{InquiryAnswered, NodeRemoved, Refused};
+use crate::output::{DialPurpose, InboundLink, Output, PeerCloseReason};
+use crate::registry::IncarnationStorage;
 
 impl<S: Copy + Ord> Peering<S> {
     /// Checks a client's handshake, and returns the core that is to answer and serve it.
     ///
     /// # Errors
-    /// If the client is rejected. The text of [`Ending::Refused`] is for [`client_reply`](Self::client_reply).
-    pub fn handle_client_hello(&self, frame: &Frame<'_>) -> Result<CoreId, Ending> {
+    /// If the client is rejected. The text of [`PeerCloseReason::Refused`] is for [`Self::client_hello_reply`].
+    pub fn handle_client_hello(&self, frame: &Frame<'_>) -> Result<CoreId, PeerCloseReason> {
         let hello = ClientHello::parse(frame)?;
         self.local_node().check_client(&hello)?;
         Ok(match hello.group {
             GroupId(0) => self.settings.core,
-            group => ShardMap::home_core(group, self.settings.smp),
+            group => ShardMap::core_of_group(group, self.settings.core_count),
         })
     }
 
     /// Encodes the handshake reply to a client whose connection is served by `core`.
-    pub fn client_reply(&self, core: CoreId, refusal: Option<String>) -> Vec<u8> {
-        let Settings { cluster, node, smp, .. } = self.settings;
+    pub fn client_hello_reply(&self, core: CoreId, refusal: Option<String>) -> Vec<u8> {
+        let Settings { cluster, node, core_count: smp, .. } = self.settings;
         let mut bytes = Vec::new();
         ClientHelloReply { protocol: PROTOCOL_VERSION, cluster, node, core, smp, refusal }
             .encode(&mut bytes);
@@ -47,11 +48,11 @@ impl<S: Copy + Ord> Peering<S> {
                 detector.mark_connecting(now, socket);
                 PeerPurpose::FailureDetector
             }
-            _ => return self.outputs.push_back(Output::Close(socket, Ending::NodeRemoved)),
+            _ => return self.outputs.push_back(Output::Close(socket, NodeRemoved)),
         };
-        self.socket_roles.insert(socket, SocketRole::Calling(dial));
+        self.socket_roles.insert(socket, SocketRole::AwaitingHandshakeReply(dial));
         self.handshake_deadlines.start_handshake(now, socket);
-        let Settings { cluster, node, incarnation, core, smp, .. } = self.settings;
+        let Settings { cluster, node, incarnation, core, core_count: smp, .. } = self.settings;
         let hello = PeerHello {
             protocol: PROTOCOL_VERSION,
             cluster,
@@ -74,7 +75,7 @@ impl<S: Copy + Ord> Peering<S> {
         let role = self.socket_roles.get(&socket);
         let Some(dial) = role.and_then(|role| role.purpose()) else { return };
         self.socket_roles.remove(&socket);
-        self.outputs.push_back(Output::Close(socket, Ending::Superseded));
+        self.outputs.push_back(Output::Close(socket, PeerCloseReason::Superseded));
         match dial {
             DialPurpose::Link(peer) => {
                 self.links.get_mut(&peer).expect("a link outlives its socket").dialer.restart();
@@ -99,15 +100,15 @@ impl<S: Copy + Ord> Peering<S> {
         now: Time,
         socket: S,
         frame: &Frame<'_>,
-        store: &mut dyn Storage,
-    ) -> Result<Option<InboundLink>, Ending> {
+        store: &mut dyn IncarnationStorage,
+    ) -> Result<Option<InboundLink>, PeerCloseReason> {
         let hello = PeerHello::parse(frame)?;
         self.check_hello_for_rival(&hello);
         let refusal = self.admit_peer(now, &hello, store).err();
         let is_inquiry = hello.cluster == ClusterId(0);
         let gets_map =
             if is_inquiry { self.map.node(hello.node).is_some() } else { self.was_removed(&hello) };
-        let Settings { cluster, node, incarnation, smp, .. } = self.settings;
+        let Settings { cluster, node, incarnation, core_count: smp, .. } = self.settings;
         let reply = PeerHelloReply {
             protocol: PROTOCOL_VERSION,
             cluster,
@@ -123,12 +124,10 @@ impl<S: Copy + Ord> Peering<S> {
         };
         self.send(socket, |bytes| reply.encode(bytes));
         if let Some(refusal) = reply.refusal {
-            let ending =
-                if is_inquiry { Ending::InquiryAnswered } else { Ending::Refused(refusal) };
-            return Err(ending);
+            return Err(if is_inquiry { InquiryAnswered } else { Refused(refusal) });
         }
         if hello.purpose == PeerPurpose::FailureDetector {
-            self.socket_roles.insert(socket, SocketRole::DetectorIn(hello.node));
+            self.socket_roles.insert(socket, SocketRole::InboundDetector(hello.node));
             return Ok(None);
         }
         self.socket_roles.remove(&socket);
@@ -141,15 +140,15 @@ impl<S: Copy + Ord> Peering<S> {
         &self,
         called: NodeId,
         reply: &PeerHelloReply,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), PeerCloseReason> {
         match &reply.refusal {
-            Some(refusal) => Err(Ending::RefusedByPeer(refusal.clone())),
+            Some(refusal) => Err(PeerCloseReason::RefusedByPeer(refusal.clone())),
             None => Ok(self.local_node().check_reply(called, reply)?),
         }
     }
 
     pub(super) fn local_node(&self) -> LocalNode<'_> {
-        let Settings { cluster, node, smp, .. } = self.settings;
+        let Settings { cluster, node, core_count: smp, .. } = self.settings;
         LocalNode { cluster, node, smp, shard_map: &self.map }
     }
 
@@ -157,7 +156,7 @@ impl<S: Copy + Ord> Peering<S> {
         &mut self,
         now: Time,
         hello: &PeerHello,
-        store: &mut dyn Storage,
+        store: &mut dyn IncarnationStorage,
     ) -> Result<(), String> {
         self.local_node().check_peer(hello).map_err(|refusal| refusal.to_string())?;
         // Resume monitoring the node, because it may have restarted, possibly with another disk.
@@ -166,8 +165,8 @@ impl<S: Copy + Ord> Peering<S> {
         admitted.map_err(|error| error.to_string())
     }
 
-    /// Whether the connecting node was removed by a map that it lacks. No peer admits it, so the refusal must carry the
-    /// map.
+    /// Whether the connecting node was removed in a shard map that it has not seen. All peers reject it, so it can
+    /// learn of its removal only if the rejection includes the map.
     fn was_removed(&self, hello: &PeerHello) -> bool {
         let is_removed =
             hello.cluster == self.settings.cluster && self.map.node(hello.node).is_none();

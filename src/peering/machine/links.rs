@@ -11,13 +11,13 @@ use sunstar_wire::handshake::PeerHelloReply;
 use super::{Peering, SocketRole};
 use crate::detector::silence_max;
 use crate::dialer::Dialer;
-use crate::output::{DialPurpose, Ending, Output};
+use crate::output::{DialPurpose, Output, PeerCloseReason};
 
 /// The maximum bytes queued during a link's handshake. A single batch may exceed it.
 pub(super) const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// The interval between checks for unused links, in failure detector timeouts.
-const SWEEP_INTERVAL_TIMEOUTS: u64 = 15;
+const TIMEOUTS_PER_IDLE_LINK_CHECK: u64 = 15;
 
 #[derive(Debug)]
 pub(super) struct Link<S> {
@@ -53,8 +53,9 @@ impl<S: Copy + Ord> Peering<S> {
     /// Registers an admitted inbound link on this core, and closes any earlier link from the same sender.
     pub fn add_inbound_link(&mut self, now: Time, socket: S, from: PeerCore) {
         tracing::debug!(core = %self.settings.core, %from, "link in");
-        self.close_all(now, |role| role == SocketRole::LinkIn(from), || Ending::Superseded);
-        self.socket_roles.insert(socket, SocketRole::LinkIn(from));
+        let inbound = SocketRole::InboundLink(from);
+        self.close_all(now, |role| role == inbound, || PeerCloseReason::Superseded);
+        self.socket_roles.insert(socket, inbound);
     }
 
     /// The number of outgoing links.
@@ -67,18 +68,18 @@ impl<S: Copy + Ord> Peering<S> {
         socket: S,
         peer: PeerCore,
         frame: &Frame<'_>,
-    ) -> Result<(), Ending> {
+    ) -> Result<(), PeerCloseReason> {
         let reply = PeerHelloReply::parse(frame)?;
         self.check_hello_reply(peer.node, &reply)?;
         let known = self.nodes.get(&peer.node);
         if !known.is_some_and(|known| known.up && known.incarnation == reply.incarnation) {
             let reason = "the failure detector has not met this incarnation";
-            return Err(Ending::Refused(reason.to_owned()));
+            return Err(PeerCloseReason::Refused(reason.to_owned()));
         }
         tracing::debug!(core = %self.settings.core, %peer, "link out");
         let link = self.links.get_mut(&peer).expect("a link outlives its socket");
         link.dialer.mark_up(socket);
-        self.socket_roles.insert(socket, SocketRole::Answered(DialPurpose::Link(peer)));
+        self.socket_roles.insert(socket, SocketRole::OutboundEstablished(DialPurpose::Link(peer)));
         self.outputs.push_back(Output::LinkReset(peer));
         if !link.queue.is_empty() {
             self.outputs.push_back(Output::Send(socket, std::mem::take(&mut link.queue)));
@@ -93,25 +94,25 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    /// Closes the unused links to remote cores whose number differs from this core's. Slot moves open such links, and
-    /// each core would otherwise end up with one to every core of the cluster.
-    pub(super) fn sweep_links(&mut self, now: Time) {
-        if now < self.link_sweep_at {
+    /// Closes idle connections to other nodes' cores, except to those with this core's number. Slot migrations open
+    /// them, and each core would otherwise end up connected to every core of the cluster.
+    pub(super) fn close_idle_links(&mut self, now: Time) {
+        if now < self.close_idle_links_at {
             return;
         }
-        self.link_sweep_at =
-            now + Micros(SWEEP_INTERVAL_TIMEOUTS * silence_max(self.settings.election_timeout).0);
+        self.close_idle_links_at = now
+            + Micros(TIMEOUTS_PER_IDLE_LINK_CHECK * silence_max(self.settings.election_timeout).0);
         let own = self.settings.core;
         let unused =
             self.links.take_if(|peer, link| !std::mem::take(&mut link.is_used) && peer.core != own);
         let unused: VecSet<PeerCore> = unused.into_iter().map(|(peer, _)| peer).collect();
         let is_unused = |role: SocketRole| matches!(role.purpose(), Some(DialPurpose::Link(peer)) if unused.contains(&peer));
-        self.close_all(now, is_unused, || Ending::Idle);
+        self.close_all(now, is_unused, || PeerCloseReason::IdleTimeout);
     }
 
-    /// Closes the links to a node that is down. They are tried without a pause when it is back.
+    /// Closes the connections to a node that is down, and resets their backoff to reconnect at once when it returns.
     pub(super) fn drop_links(&mut self, now: Time, node: NodeId) {
-        self.close_all(now, |role| role.is_link_to(node), || Ending::NodeDown);
+        self.close_all(now, |role| role.is_link_to(node), || PeerCloseReason::NodeDown);
         for (_, link) in self.links.iter_mut().filter(|(peer, _)| peer.node == node) {
             link.dialer.reset_backoff();
         }

@@ -14,7 +14,7 @@ use crate::output::{Output, RivalCluster};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The most foreign nodes that are remembered, so that each is logged only once.
-const FOREIGN_NODES_MAX: usize = 256;
+const LOGGED_FOREIGN_NODES_MAX: usize = 256;
 
 impl<S: Copy + Ord> Peering<S> {
     /// Stops this node if an incoming handshake shows that its cluster was founded by mistake.
@@ -22,9 +22,9 @@ impl<S: Copy + Ord> Peering<S> {
         if hello.wanted_node != self.settings.node {
             return;
         }
-        // Equal cluster IDs do not prove that it is the same cluster: they may be derived from settings, or this disk
-        // may be an early backup. A node that has never had peers has lost data if a peer's map is at least as new as
-        // its own.
+        // A peer with the same cluster ID may still be in another cluster: IDs can be derived from settings, or this
+        // disk may be an early backup. If this node never had peers, yet one has a shard map as new as its own, it has
+        // lost data.
         let knows_more = hello.cluster == self.settings.cluster
             && self.settings.founding_config.is_some()
             && self.incarnations().is_empty()
@@ -32,19 +32,19 @@ impl<S: Copy + Ord> Peering<S> {
             && hello.node != self.settings.node
             && hello.epoch >= self.map.epoch;
         if knows_more {
-            self.stop_for_rival(hello.cluster, hello.node);
+            self.stop_for_rival_cluster(hello.cluster, hello.node);
         }
-        self.check_cluster_of(hello.node, hello.cluster);
+        self.check_peer_cluster_id(hello.node, hello.cluster);
     }
 
     /// Stops this node or logs a warning if the peer `node` belongs to another cluster.
-    pub(super) fn check_cluster_of(&mut self, node: NodeId, cluster: ClusterId) {
+    pub(super) fn check_peer_cluster_id(&mut self, node: NodeId, cluster: ClusterId) {
         if cluster.accepts(self.settings.cluster) || self.foreign_nodes.contains(&(cluster, node)) {
             return;
         }
-        if self.is_rival(node, cluster) {
-            self.stop_for_rival(cluster, node);
-        } else if self.foreign_nodes.len() < FOREIGN_NODES_MAX {
+        if self.is_rival_cluster(node, cluster) {
+            self.stop_for_rival_cluster(cluster, node);
+        } else if self.foreign_nodes.len() < LOGGED_FOREIGN_NODES_MAX {
             self.foreign_nodes.push((cluster, node));
             tracing::warn!(
                 %node,
@@ -55,25 +55,27 @@ impl<S: Copy + Ord> Peering<S> {
         }
     }
 
-    fn is_rival(&self, node: NodeId, cluster: ClusterId) -> bool {
+    fn is_rival_cluster(&self, node: NodeId, cluster: ClusterId) -> bool {
         let config = self.settings.founding_config;
         let Some(FoundingConfig { founders, state, .. }) = config else { return false };
-        // All single-node clusters with default settings have the same name and initial nodes, so a match proves
-        // little. A cluster to which the operator has added a node counts as the intended one.
+        // Unrelated clusters that began as one node with default settings all look alike. So if the operator has added
+        // a node to this one, assume that it was created on purpose, and is no accidental duplicate of the other.
         let has_grown = self.map.meta.founders.len() == 1 && !self.incarnations().is_empty();
         let is_intended = state == InitialState::Existing || has_grown;
-        // Do not stop for another cluster's node that has a known node ID: its disk predates this cluster's rebuild.
-        // Nor if this cluster's ID is derived rather than random, since it is then the older cluster.
+        // Meeting a node of another cluster normally stops this node, with two more exceptions. If its node ID is known
+        // here, it just has a disk from before this cluster was rebuilt. If our cluster ID is not random, ours is the
+        // older cluster.
         (!is_intended || is_planted(PlantedBug::StrangerStopsCluster))
             && self.incarnations().known(node).is_none()
             && founders.initial_group_count(cluster).is_some()
             && founders.has_random_id(self.settings.cluster)
     }
 
-    fn stop_for_rival(&mut self, cluster: ClusterId, peer: NodeId) {
+    fn stop_for_rival_cluster(&mut self, cluster: ClusterId, peer: NodeId) {
         let has_founders = self.map.all_groups().all(|group| group.founders.len() > 1);
-        let has_no_acks = has_founders && self.incarnations().is_empty();
+        let never_acknowledged_writes = has_founders && self.incarnations().is_empty();
         self.has_rival_cluster = true;
-        self.outputs.push_back(Output::RivalCluster(RivalCluster { cluster, peer, has_no_acks }));
+        let rival = RivalCluster { cluster, peer, never_acknowledged_writes };
+        self.outputs.push_back(Output::RivalClusterFound(rival));
     }
 }

@@ -7,7 +7,7 @@ use super::links::QUEUED_BYTES_MAX;
 use super::*;
 use crate::fixtures::{initial_map, settings};
 use crate::registry::tests::Disk;
-use crate::{Founders, InitialState};
+use crate::{FoundingConfigHash, InitialState};
 
 const START: Time = Time(7);
 const N2: PeerCore = PeerCore { node: NodeId(2), core: CoreId(0) };
@@ -32,7 +32,7 @@ fn test_map(nodes: &[u64], epoch: u64) -> Rc<ShardMap> {
 
 fn new_node(id: u64, incarnation: u64) -> Peering<u32> {
     let settings = settings(ClusterId(7), NodeId(id), Incarnation(incarnation));
-    Peering::new(START, settings, test_map(&[1, 2], 1), Incarnations::default())
+    Peering::new(START, settings, test_map(&[1, 2], 1), PeerIncarnationTable::default())
 }
 
 impl NodePair {
@@ -59,6 +59,9 @@ impl NodePair {
 
     fn handle_output(&mut self, from: usize, output: Output<u32>) {
         let (now, other) = (self.now, &mut self.nodes[1 - from]);
+        let is_link = |socket: u32| {
+            matches!(other.socket_roles.get(&socket), Some(SocketRole::InboundLink(_)))
+        };
         match output {
             Output::Dial(dial, _) => {
                 self.sockets += 1;
@@ -66,15 +69,11 @@ impl NodePair {
                 self.nodes[from].handle_dial(now, dial, Some(self.sockets));
             }
             Output::Send(..) | Output::Close(..) if self.is_partitioned => {}
-            Output::Send(socket, bytes)
-                if matches!(other.socket_roles.get(&socket), Some(SocketRole::LinkIn(_))) =>
-            {
-                self.link_bytes += bytes.len();
-            }
+            Output::Send(socket, bytes) if is_link(socket) => self.link_bytes += bytes.len(),
             Output::Send(socket, bytes) => {
                 for frame in trusted_frames(&AlignedBuf::copy_of(&bytes)) {
                     let (clocks, disk) = ((now, WallTime(now.0)), &mut Disk::default());
-                    if let Some(link) = other.on_frame(clocks, socket, &frame, disk) {
+                    if let Some(link) = other.handle_frame(clocks, socket, &frame, disk) {
                         other.add_inbound_link(now, socket, link.from);
                     }
                 }
@@ -85,7 +84,7 @@ impl NodePair {
             Output::NodeDown(node) => self.events.push(format!("{node} down")),
             Output::LinkReset(peer) => self.events.push(format!("link to {}", peer.node)),
             Output::MapReceived(epoch, _) => self.events.push(format!("epoch {epoch}")),
-            Output::RivalCluster(rival) => panic!("{rival:?}"),
+            Output::RivalClusterFound(rival) => panic!("{rival:?}"),
         }
     }
 }
@@ -104,7 +103,7 @@ fn a_bounded_queue_waits_for_a_new_link() {
 #[test]
 fn an_unused_cross_core_link_is_closed_and_reopened() {
     let (mut pair, other) = (NodePair::connected(), PeerCore { core: CoreId(1), ..N2 });
-    pair.nodes[1].settings.smp = 2;
+    pair.nodes[1].settings.core_count = 2;
     for round in 0..8 {
         assert_eq!(pair.nodes[0].route(pair.now, other, vec![0]).is_some(), round > 0);
         pair.run(10_000);
@@ -154,29 +153,29 @@ fn a_wiped_node_is_refused_until_it_is_replaced() {
 #[test]
 fn a_removed_node_learns_the_map_from_its_refusal() {
     let mut pair = NodePair::connected();
-    pair.nodes[0].adopt_map(pair.now, test_map(&[1], 2));
+    pair.nodes[0].adopt_shard_map(pair.now, test_map(&[1], 2));
     assert_eq!(pair.run(1_000), ["epoch 2", "n1 down", "n2 down"]);
 }
 
 /// Returns a pair in which n1 has stopped monitoring n2, while n2 still monitors n1.
-fn with_dormant_n2() -> NodePair {
+fn pair_with_n2_unmonitored() -> NodePair {
     let mut pair = NodePair::connected();
-    pair.nodes[0].set_unwatched_nodes(pair.now, &[N2.node].into());
+    pair.nodes[0].set_unmonitored_nodes(pair.now, &[N2.node].into());
     assert_eq!(pair.run(10_000), [""; 0]);
     assert!(pair.nodes[0].is_unmonitored(N2.node) && pair.nodes[0].nodes()[&N2.node].up);
     pair
 }
 
 #[test]
-fn unwatched_nodes_are_connected_only_while_they_talk() {
-    let mut pair = with_dormant_n2();
-    pair.nodes[1].set_unwatched_nodes(pair.now, &[NodeId(1)].into());
+fn unmonitored_nodes_stay_connected_only_while_they_exchange_messages() {
+    let mut pair = pair_with_n2_unmonitored();
+    pair.nodes[1].set_unmonitored_nodes(pair.now, &[NodeId(1)].into());
     pair.run(4_000);
     pair.nodes[0].route(pair.now, N2, vec![0; 5]);
     assert_eq!(pair.run(100), ["link to n2", "n1 down", "n1 up", "n2 down", "n2 up"]);
     assert_eq!(pair.link_bytes, 5);
     assert_eq!(pair.run(4_000), [""; 0]);
-    pair.nodes[0].adopt_map(pair.now, test_map(&[1, 2], 2));
+    pair.nodes[0].adopt_shard_map(pair.now, test_map(&[1, 2], 2));
     assert!(pair.nodes.iter().all(|it| it.socket_roles.is_empty() && it.detectors.is_empty()));
 }
 
@@ -184,9 +183,9 @@ fn unwatched_nodes_are_connected_only_while_they_talk() {
 fn a_node_may_become_dormant_while_it_is_redialled() {
     let mut pair = NodePair::connected();
     let (now, dial) = (pair.now, DialPurpose::Detector(N2.node));
-    let is_detector = |(_, role): &(&u32, &SocketRole)| **role == SocketRole::Answered(dial);
+    let is_detector = |(_, role): &(&u32, &SocketRole)| **role == OutboundEstablished(dial);
     let (&old, _) = pair.nodes[0].socket_roles.iter().find(is_detector).unwrap();
-    pair.nodes[0].set_unwatched_nodes(Time(0), &[N2.node].into());
+    pair.nodes[0].set_unmonitored_nodes(Time(0), &[N2.node].into());
     pair.nodes[0].redial(now, old);
     // Start the connection attempt, so that n1 stops monitoring n2 before the handshake reply arrives.
     for _ in 0..2 {
@@ -200,7 +199,7 @@ fn a_node_may_become_dormant_while_it_is_redialled() {
 #[test]
 fn the_maximum_generation_does_not_overflow() {
     let mut incarnations =
-        Incarnations::parse(&format!("n2 {} {}", Incarnation(1), u64::MAX)).unwrap();
+        PeerIncarnationTable::parse(&format!("n2 {} {}", Incarnation(1), u64::MAX)).unwrap();
     let next = incarnations.replacement_record(0, N2.node, Incarnation(2)).unwrap();
     incarnations.accept(N2.node, next);
     assert_eq!(incarnations.admit(Time(0), N2.node, Incarnation(2)), Ok(None));
@@ -208,7 +207,7 @@ fn the_maximum_generation_does_not_overflow() {
 
 #[test]
 fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
-    let mut pair = with_dormant_n2();
+    let mut pair = pair_with_n2_unmonitored();
     pair.is_partitioned = true;
     pair.nodes[0].route(pair.now, N2, vec![0]);
     assert_eq!(pair.run(10_000), ["n1 down", "n2 down"]);
@@ -218,15 +217,15 @@ fn a_dormant_node_that_does_not_answer_is_down_and_stays_watched() {
 
 #[test]
 fn a_node_removed_from_the_unwatched_set_stays_monitored() {
-    let mut pair = with_dormant_n2();
-    pair.nodes[0].set_unwatched_nodes(pair.now, &[].into());
+    let mut pair = pair_with_n2_unmonitored();
+    pair.nodes[0].set_unmonitored_nodes(pair.now, &[].into());
     assert_eq!(pair.run(10_000), ["n2 down", "n2 up"]);
     assert!(!pair.nodes[0].is_unmonitored(N2.node));
 }
 
 #[test]
 fn a_dormant_node_that_restarts_is_met_again() {
-    let mut pair = with_dormant_n2();
+    let mut pair = pair_with_n2_unmonitored();
     pair.nodes[1] = new_node(2, 1);
     pair.nodes[1].settings.resp_address = Some("new:1".to_owned());
     pair.run(10_000);
@@ -237,7 +236,7 @@ fn a_dormant_node_that_restarts_is_met_again() {
 
 /// Makes n1 fetch its peers' status summaries, and returns the one that it has from n2 half a second later.
 fn fetch_digest(pair: &mut NodePair) -> Vec<u8> {
-    pair.nodes[0].request_status_digests(pair.now);
+    pair.nodes[0].request_digests(pair.now);
     pair.run(500);
     assert!(!pair.nodes[0].awaits_digests());
     pair.nodes[0].digest_of(N2.node).map_or_else(Vec::new, |digest| digest.to_vec())
@@ -258,7 +257,7 @@ fn digests_travel_only_on_request_and_at_a_bounded_rate() {
 
 #[test]
 fn a_dormant_node_gives_its_digest_and_becomes_dormant_again() {
-    let mut pair = with_dormant_n2();
+    let mut pair = pair_with_n2_unmonitored();
     pair.nodes[1].publish_digest(vec![1]);
     assert_eq!(fetch_digest(&mut pair), [1]);
     pair.run(10_000);
@@ -273,7 +272,7 @@ fn nobody_waits_for_a_digest_that_is_too_large_or_whose_node_is_down() {
     assert!(fetch_digest(&mut pair).is_empty());
     pair.run(1_000);
     pair.is_partitioned = true;
-    pair.nodes[0].request_status_digests(pair.now);
+    pair.nodes[0].request_digests(pair.now);
     assert!(pair.nodes[0].awaits_digests());
     pair.run(2_000);
     assert!(!pair.nodes[0].awaits_digests());
@@ -286,16 +285,16 @@ fn a_node_that_was_not_reached_yet_is_down_since_the_start() {
 }
 
 #[test]
-fn a_founder_stops_for_a_rival_unless_declared_or_grown() {
-    let founders = Founders::new("sunstar", &[]);
+fn initial_node_stops_for_a_duplicate_cluster_unless_its_own_is_established() {
+    let founders = FoundingConfigHash::new("sunstar", &[]);
     let yields = |state, first_nodes: &[u64], has_met: bool| {
         let [met, _] = NodePair::connected().nodes;
         let mut founder = if has_met { met } else { new_node(1, 1) };
         founder.map = test_map(first_nodes, 1);
         founder.settings.cluster = founders.random_id(1, 9);
         founder.settings.founding_config = Some(FoundingConfig { founders, groups: None, state });
-        founder.check_cluster_of(NodeId(4), founders.random_id(1, 8));
-        matches!(founder.poll(), Some(Output::RivalCluster(_)))
+        founder.check_peer_cluster_id(NodeId(4), founders.random_id(1, 8));
+        matches!(founder.poll(), Some(Output::RivalClusterFound(_)))
     };
     assert!(yields(InitialState::Auto, &[1], false) && yields(InitialState::Auto, &[1, 2], true));
     assert!(!yields(InitialState::Auto, &[1], true));

@@ -98,7 +98,7 @@ fn replicas_are_even_and_no_more_move_than_must() {
         let total: usize = before.iter().map(|group| group.members.len()).sum();
         let had = |node: &NodeId| replica_count(&before, node.0);
         let must = fewest_moves(&nodes.iter().map(had).collect::<Vec<_>>(), total);
-        // A removed node allows extra moves, because its replicas cannot always go to the emptiest nodes.
+        // Tolerate extra moves if a node was removed, because its replicas cannot always go to the emptiest nodes.
         let slack = if gone == 0 { 0 } else { replica_count(&before, gone) };
         assert!((must..=must + slack).contains(&moved), "{moved}, {must}: {before:?} to {after:?}");
     }

@@ -22,10 +22,10 @@ const STALL_TIMEOUT_MS: u64 = 30_000;
 /// The shard master's list of backups. Times are Unix milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Catalogue {
+pub struct BackupCatalogue {
     /// The backup schedule, or `None` if the cluster takes no automatic backups.
     pub schedule: Option<Schedule>,
-    /// When the schedule was first set, if it has been modified since. Earlier backups do not belong to it.
+    /// When the backup schedule was first set, if it was edited since. It does not manage backups older than that.
     pub began_ms: Option<u64>,
     /// The known backups, oldest first.
     pub backups: Vec<BackupEntry>,
@@ -67,7 +67,7 @@ pub struct BackupEntry {
     pub noted_ms: u64,
 }
 
-/// A change to the [`Catalogue`].
+/// A change to the [`BackupCatalogue`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CatalogueChange {
@@ -83,9 +83,9 @@ pub enum CatalogueChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BackupStatus {
-    /// The backup schedule, if any; see [`Catalogue::schedule`].
+    /// The backup schedule, if any; see [`BackupCatalogue::schedule`].
     pub schedule: Option<Schedule>,
-    /// When the schedule was first set, if it has been modified since; see [`Catalogue::began_ms`].
+    /// When the first backup schedule was set, if it has been replaced since; see [`BackupCatalogue::began_ms`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<u64>,
     /// The time of the newest restore point in any backup.
@@ -94,7 +94,7 @@ pub struct BackupStatus {
     pub troubles: Vec<String>,
 }
 
-impl Catalogue {
+impl BackupCatalogue {
     /// Applies `change` at log time `now_ms`, and returns whether the catalogue changed.
     pub(crate) fn apply(
         &mut self,
@@ -108,11 +108,9 @@ impl Catalogue {
         let before = self.clone();
         match change {
             CatalogueChange::Schedule(schedule) => {
+                let new_root = schedule.as_ref().map(Schedule::root_location);
                 let is_continued = |it: &&Schedule| {
-                    version.rules().guards_backups()
-                        && schedule
-                            .as_ref()
-                            .is_some_and(|new| new.root_location() == it.root_location())
+                    version.rules().guards_backups() && new_root == Some(it.root_location())
                 };
                 let continued = self.schedule.as_ref().filter(is_continued);
                 self.began_ms = continued.map(|it| self.began_ms.unwrap_or(it.since_ms));
@@ -145,7 +143,7 @@ impl Catalogue {
     }
 
     /// Returns the schedule's location if a backup is due. A new schedule is due at once, to expose misconfiguration.
-    pub(crate) fn location_if_due(&self, now_ms: u64) -> Option<&str> {
+    pub(crate) fn location_of_due_backup(&self, now_ms: u64) -> Option<&str> {
         let schedule = self.schedule.as_ref()?;
         let period = |ms: u64| ms / 1_000 / u64::from(schedule.every_s.max(1));
         let is_current = |it: &BackupEntry| {
@@ -160,7 +158,7 @@ impl Catalogue {
     ///
     /// # Errors
     /// If it is. The message names the enclosing backup.
-    pub fn check_not_nested(&self, schedule: &Schedule) -> Result<(), String> {
+    pub fn check_not_inside_backup(&self, schedule: &Schedule) -> Result<(), String> {
         let holds_it = |it: &&BackupEntry| match schedule.root_location().strip_prefix(&it.location)
         {
             Some(rest) => rest.is_empty() || it.node.is_some() && rest.starts_with('/'),

@@ -53,7 +53,7 @@ impl BackupName {
         format!("{}/{self}", root.trim_end_matches('/'))
     }
 
-    /// Sorts backups by descending sequence number. An unnumbered one ranks as newer than those started before it.
+    /// Sorts backups newest first, by sequence number. A backup without a number is placed by its start time.
     pub fn newest_first(names: &[Self]) -> Vec<&Self> {
         let rank = |name: &Self| {
             let before = names.iter().filter(|it| it.time <= name.time);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn roots_without_distinct_sublocations_are_rejected() {
+    fn backup_roots_that_cannot_take_a_subpath_are_rejected() {
         for root in ["/", "/a b/c?d#e%", "/a/../b/", "file:///a%3F", "s3://b", "gs://b/a%20b/"] {
             assert_eq!(check_backup_root(root), Ok(()), "{root}");
         }

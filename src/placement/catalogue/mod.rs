@@ -9,9 +9,10 @@ mod selection;
 mod tests;
 
 pub use self::list::{
-    BACKUPS_MAX, BackupEntry, BackupStatus, Catalogue, CatalogueChange, Schedule, format_duration,
+    BACKUPS_MAX, BackupCatalogue, BackupEntry, BackupStatus, CatalogueChange, Schedule,
+    format_duration,
 };
 pub use self::location::{BackupName, has_query_or_fragment};
 pub use self::retention::BackupStage;
-pub use self::runner::{BackupAccess, BackupFailure, BackupRunner, RESTORING_ERROR};
+pub use self::runner::{BackupFailure, BackupIo, BackupRunner, RESTORING_ERROR};
 pub use self::selection::{BackupCandidates, BackupFilter, StoredBackup};

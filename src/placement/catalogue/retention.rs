@@ -8,7 +8,7 @@
 //! No arrow leads back. So a node that wakes from a pause cannot list what another has begun to delete.
 
 use super::location::BackupName;
-use super::{BackupEntry, Catalogue, CatalogueChange, Schedule};
+use super::{BackupCatalogue, BackupEntry, CatalogueChange, Schedule};
 
 /// The lifecycle stage of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum BackupStage {
 }
 
 impl BackupEntry {
-    /// Returns the backup's lifecycle stage. An entry with a size but no restore point (`cut_ms`) awaits deletion.
+    /// Returns whether the backup is running, complete, or awaiting deletion (it has a size, but no restore point).
     pub const fn stage(&self) -> BackupStage {
         match (self.cut_ms, self.bytes) {
             (Some(_), _) => BackupStage::Complete,
@@ -47,9 +47,9 @@ impl Schedule {
     }
 }
 
-impl Catalogue {
+impl BackupCatalogue {
     /// Returns the current schedule's backups, newest first. The schedule never touches other entries.
-    pub(crate) fn scheduled(&self) -> impl Iterator<Item = &BackupEntry> {
+    pub(crate) fn scheduled_backups(&self) -> impl Iterator<Item = &BackupEntry> {
         self.backups.iter().rev().filter(|entry| {
             self.schedule.as_ref().is_some_and(|schedule| {
                 let began_ms = self.began_ms.unwrap_or(schedule.since_ms);
@@ -62,13 +62,13 @@ impl Catalogue {
 
     /// Returns the current schedule's complete backups, newest first.
     pub(crate) fn complete_backups(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.scheduled().filter(|it| it.stage() == BackupStage::Complete)
+        self.scheduled_backups().filter(|it| it.stage() == BackupStage::Complete)
     }
 
-    /// Returns the backups that newer ones supersede, newest first. `exists` says whether a complete one counts as kept.
+    /// Returns the backups that newer ones supersede, newest first. Only those that pass `exists` count as retained.
     ///
-    /// Age is measured from the newest backup, and a retention time keeps at least one backup per period in it. So
-    /// neither a failing schedule nor a clock jump expires all backups.
+    /// Age is measured from the newest backup, and at least as many backups are kept as the schedule takes within the
+    /// retention time. So neither a failing schedule nor a clock jump expires all backups.
     pub(super) fn expired_backups(
         &self,
         exists: impl Fn(&BackupEntry) -> bool,
@@ -76,7 +76,7 @@ impl Catalogue {
         let Some(Schedule { every_s, keep, keep_s, .. }) = self.schedule else { return Vec::new() };
         let (mut verified, mut complete, mut newest_ms) = (0, 0, 0);
         let mut expired = Vec::new();
-        for entry in self.scheduled() {
+        for entry in self.scheduled_backups() {
             let is_surplus = verified >= keep
                 && complete >= keep_s / every_s.max(1)
                 && entry.begun_ms.saturating_add(1_000 * u64::from(keep_s)) <= newest_ms;

@@ -10,7 +10,7 @@ use sunstar_base::NodeId;
 
 use super::list::KEPT_BACKUPS_MAX;
 use super::location::{check_backup_root, has_query_or_fragment, is_directory};
-use super::{BackupEntry, BackupStage, Catalogue, CatalogueChange, Schedule};
+use super::{BackupCatalogue, BackupEntry, BackupStage, CatalogueChange, Schedule};
 use crate::NodeTasks;
 
 /// The error message for a backup attempted during an unfinished restore.
@@ -22,9 +22,9 @@ const SCAN_ERRORS_MAX: usize = 3;
 
 /// A node's blocking access to the shard master and the backup store. Errors include the cause and the remedy.
 #[expect(clippy::missing_errors_doc, reason = "each fails if the shard master or the store does")]
-pub trait BackupAccess {
+pub trait BackupIo {
     /// Fetches the catalogue, including every change acknowledged so far.
-    fn catalogue(&mut self) -> Result<Catalogue, String>;
+    fn catalogue(&mut self) -> Result<BackupCatalogue, String>;
     /// Submits a change to the shard master's list of backups. An ignored change is not an error.
     fn change(&mut self, change: &CatalogueChange) -> Result<(), String>;
     /// Whether a restore into the cluster is unfinished.
@@ -50,24 +50,24 @@ pub struct BackupFailure {
     /// The error message, including the remedy.
     pub cause: String,
     /// Whether earlier backups are missing; see [`BackupTaskState::misses_backups`](crate::BackupTaskState::misses_backups).
-    pub backups_are_missing: bool,
+    pub misses_backups: bool,
 }
 
 impl From<String> for BackupFailure {
     fn from(cause: String) -> Self {
-        Self { cause, backups_are_missing: false }
+        Self { cause, misses_backups: false }
     }
 }
 
 /// Takes and prunes scheduled backups on one node.
 pub struct BackupRunner<'a> {
     node: NodeId,
-    backup_io: &'a mut dyn BackupAccess,
+    backup_io: &'a mut dyn BackupIo,
 }
 
-/// The catalogue, and the sizes that this node found for its backups in the store.
+/// The cluster's list of backups (catalogue), with the size that this node found for each in the backup storage.
 struct BackupStoreScan {
-    catalogue: Catalogue,
+    catalogue: BackupCatalogue,
     /// The stored bytes of each backup, by location. A backup whose lookup failed counts as neither kept nor gone.
     sizes: BTreeMap<String, u64>,
     /// The errors of failed size lookups.
@@ -76,7 +76,7 @@ struct BackupStoreScan {
 
 impl<'a> BackupRunner<'a> {
     /// Creates the backup runner of `node`.
-    pub fn new(node: NodeId, backup_io: &'a mut dyn BackupAccess) -> Self {
+    pub fn new(node: NodeId, backup_io: &'a mut dyn BackupIo) -> Self {
         Self { node, backup_io }
     }
 
@@ -106,7 +106,7 @@ impl<'a> BackupRunner<'a> {
     fn scan_store(&mut self) -> Result<BackupStoreScan, String> {
         let catalogue = self.backup_io.catalogue()?;
         let mut scan = BackupStoreScan { catalogue, sizes: BTreeMap::new(), errors: Vec::new() };
-        for entry in scan.catalogue.scheduled() {
+        for entry in scan.catalogue.scheduled_backups() {
             match self.stored_size(entry) {
                 Ok(size) => _ = scan.sizes.insert(entry.location.clone(), size),
                 Err(cause) => scan.errors.push(cause),
@@ -120,8 +120,8 @@ impl<'a> BackupRunner<'a> {
                 self.remove(entry, "shares its location with others, and is listed no longer")?;
             }
         }
-        for entry in scan.catalogue.complete_backups().filter(|it| scan.has_size(it)) {
-            match scan.size(entry) {
+        for entry in scan.catalogue.complete_backups().filter(|it| scan.has_backup_size(it)) {
+            match scan.backup_size_bytes(entry) {
                 0 if self.is_deleted(&scan, entry)? => {
                     self.remove(entry, "is gone from the store")?;
                 }
@@ -149,8 +149,8 @@ impl<'a> BackupRunner<'a> {
         Ok(scan)
     }
 
-    /// Returns a backup's stored size. One short listing does not prove that files are lost: verification must fail
-    /// too, and a second listing must agree.
+    /// Returns the total size of a backup's files. A listing may omit files, so if the size is smaller than recorded,
+    /// it is believed only if the backup also fails verification and a second listing agrees.
     fn stored_size(&mut self, entry: &BackupEntry) -> Result<u64, String> {
         let size = self.backup_io.size(&entry.location)?;
         if entry.stage() != BackupStage::Complete || !(1..entry.bytes).contains(&size) {
@@ -197,7 +197,7 @@ impl<'a> BackupRunner<'a> {
             "{location} is gone: mount {root} again or, if it was emptied, run `sunstar ctl backups unschedule` and set \
              the schedule anew"
         );
-        Err(BackupFailure { cause, backups_are_missing: own.is_some() })
+        Err(BackupFailure { cause, misses_backups: own.is_some() })
     }
 
     /// Takes a backup and returns its location. It is listed before any file is written, so a crash orphans no files.
@@ -228,7 +228,7 @@ impl<'a> BackupRunner<'a> {
         Err(cause)
     }
 
-    /// Takes a backup and verifies it. Fails if the `earlier` backup has vanished, which means the store was swapped.
+    /// Takes and verifies a backup. Fails if the `earlier` one is gone, because the storage must then have been replaced.
     fn create_backup(
         &mut self,
         location: &str,
@@ -242,24 +242,24 @@ impl<'a> BackupRunner<'a> {
     /// Deletes expired backups. `fresh` is the backup that this node has just taken and verified.
     fn prune(&mut self, scan: &BackupStoreScan, fresh: Option<&str>) -> Result<(), String> {
         let Some(successor) = scan.intact_backups().next() else { return Ok(()) };
-        // Newer backups that were not found are on other nodes' disks, and those nodes manage them.
+        // Count a newer backup by another node as existing even if it was not found: it is on that node's own disk.
         let exists = |it: &BackupEntry| {
-            scan.size(it) == it.bytes
+            scan.backup_size_bytes(it) == it.bytes
                 || it.begun_ms > successor.begun_ms
                     && it.node != Some(self.node)
-                    && scan.has_size(it)
+                    && scan.has_backup_size(it)
         };
         let earlier: Vec<_> =
-            scan.catalogue.scheduled().skip_while(|it| *it != successor).skip(1).collect();
+            scan.catalogue.scheduled_backups().skip_while(|it| *it != successor).skip(1).collect();
         let mut expired = scan.catalogue.expired_backups(exists);
-        expired.retain(|it| earlier.contains(it) && self.can_access(scan, it));
+        expired.retain(|it| earlier.contains(it) && self.can_access_backup(scan, it));
         if !expired.is_empty() && fresh != Some(&successor.location) {
             self.verify_backup(&successor.location)?;
         }
         for entry in expired.into_iter().rev() {
             self.check_not_restoring()?;
             self.check_exists(Some(&successor.location))?;
-            if self.mark_discarded(entry, entry.bytes.max(scan.size(entry)))? {
+            if self.mark_discarded(entry, entry.bytes.max(scan.backup_size_bytes(entry)))? {
                 self.delete(entry, Some(&successor.location))?;
             }
         }
@@ -272,11 +272,11 @@ impl<'a> BackupRunner<'a> {
     }
 
     /// Whether this node has access to the storage that holds the backup `entry`.
-    fn can_access(&self, scan: &BackupStoreScan, entry: &BackupEntry) -> bool {
+    fn can_access_backup(&self, scan: &BackupStoreScan, entry: &BackupEntry) -> bool {
         let shares_store = !is_directory(&entry.location)
             || entry.node == Some(self.node)
             || scan.intact_backups().any(|it| it.node == entry.node);
-        scan.size(entry) > 0 || shares_store && entry.stage() != BackupStage::Complete
+        scan.backup_size_bytes(entry) > 0 || shares_store && entry.stage() != BackupStage::Complete
     }
 
     /// Marks a backup as discarded and assigns it to this node, which can access its files. Returns whether that worked.
@@ -285,7 +285,8 @@ impl<'a> BackupRunner<'a> {
         self.record_entry(BackupEntry { node, cut_ms: None, bytes, ..entry.clone() })
     }
 
-    /// Deletes a backup. Keeps its catalogue entry if backup `neighbour` is also missing: the storage may be unmounted.
+    /// Deletes a backup, then checks that another backup, `neighbour`, is still visible. If not, the storage may be
+    /// unmounted and nothing was really deleted, so the backup stays in the catalogue.
     fn delete(&mut self, entry: &BackupEntry, neighbour: Option<&str>) -> Result<(), String> {
         self.backup_io.delete(&entry.location)?;
         self.check_exists(neighbour)?;
@@ -310,8 +311,8 @@ impl<'a> BackupRunner<'a> {
         }
     }
 
-    /// Records `entry` in the catalogue, and returns whether the catalogue now has it in the same lifecycle stage. The
-    /// change is checked here first, because a shard master of release 0.1.3 would accept any.
+    /// Writes `entry` to the list of backups, and returns whether the list then shows its status (such as complete).
+    /// The change is validated here first, because a shard master of release 0.1.3 does not validate it.
     fn record_entry(&mut self, entry: BackupEntry) -> Result<bool, String> {
         let (location, stage) = (entry.location.clone(), entry.stage());
         let (change, mut catalogue) = (CatalogueChange::Note(entry), self.backup_io.catalogue()?);
@@ -329,7 +330,7 @@ impl<'a> BackupRunner<'a> {
 }
 
 impl BackupStoreScan {
-    fn has_size(&self, entry: &BackupEntry) -> bool {
+    fn has_backup_size(&self, entry: &BackupEntry) -> bool {
         self.sizes.contains_key(&entry.location)
     }
 
@@ -344,13 +345,14 @@ impl BackupStoreScan {
         self.catalogue.schedule.as_ref().is_some_and(Schedule::keeps_all_backups)
     }
 
-    fn size(&self, entry: &BackupEntry) -> u64 {
+    fn backup_size_bytes(&self, entry: &BackupEntry) -> u64 {
         self.sizes.get(&entry.location).copied().unwrap_or(0)
     }
 
     /// Returns the complete backups that the store has at their full size, newest first.
     fn intact_backups(&self) -> impl Iterator<Item = &BackupEntry> {
-        self.catalogue.complete_backups().filter(|it| it.bytes > 0 && self.size(it) == it.bytes)
+        let complete = self.catalogue.complete_backups();
+        complete.filter(|it| it.bytes > 0 && self.backup_size_bytes(it) == it.bytes)
     }
 }
 

@@ -48,7 +48,10 @@ impl BackupFilter {
     ///
     /// # Errors
     /// If a restore would have to guess the cluster.
-    pub fn candidates<'a>(&self, runs: &'a [StoredBackup]) -> Result<BackupCandidates<'a>, String> {
+    pub fn restorable_backups<'a>(
+        &self,
+        runs: &'a [StoredBackup],
+    ) -> Result<BackupCandidates<'a>, String> {
         let backups_of = |cluster: ClusterId| {
             runs.iter().filter(move |run| run.cluster().is_none_or(|it| cluster.accepts(it)))
         };
@@ -65,7 +68,7 @@ impl BackupFilter {
         }
         let cluster =
             self.source.or_else(|| runs.iter().find_map(StoredBackup::cluster)).unwrap_or_default();
-        let warning = match describe_mixed_clusters(runs).filter(|_| self.source.is_none()) {
+        let warning = match describe_if_several_clusters(runs).filter(|_| self.source.is_none()) {
             Some(several) if self.target_cluster.is_some_and(|it| !it.accepts(cluster)) => {
                 return Err(format!(
                     "{several}; name one of these backups, or a cluster with --from-cluster"
@@ -78,7 +81,7 @@ impl BackupFilter {
 }
 
 /// Describes each cluster and its newest backup, if the backups belong to several clusters.
-fn describe_mixed_clusters(runs: &[StoredBackup]) -> Option<String> {
+fn describe_if_several_clusters(runs: &[StoredBackup]) -> Option<String> {
     let (mut clusters, mut named) = (Vec::new(), Vec::new());
     for run in runs {
         if let Some(cluster) = run.cluster().filter(|it| !clusters.contains(it)) {

@@ -10,8 +10,8 @@ fn schedule_change(to: &str, keep: u32, keep_s: u32) -> CatalogueChange {
     CatalogueChange::Schedule(Some(schedule))
 }
 
-fn hourly_catalogue(keep: u32, keep_s: u32) -> Catalogue {
-    let (mut catalogue, change) = (Catalogue::default(), schedule_change("/b", keep, keep_s));
+fn hourly_catalogue(keep: u32, keep_s: u32) -> BackupCatalogue {
+    let (mut catalogue, change) = (BackupCatalogue::default(), schedule_change("/b", keep, keep_s));
     assert_eq!(change.check(), Ok(()));
     catalogue.apply(&change, HOUR_MS + 5, NEWEST_VERSION);
     catalogue
@@ -25,7 +25,7 @@ fn backup_change(number: u32, cut_ms: Option<u64>, bytes: u64) -> CatalogueChang
 }
 
 /// Records a complete backup in each of `hours`, numbered by its hour.
-fn add_backups(catalogue: &mut Catalogue, hours: impl IntoIterator<Item = u32>) {
+fn add_backups(catalogue: &mut BackupCatalogue, hours: impl IntoIterator<Item = u32>) {
     for hour in hours {
         for change in [backup_change(hour, None, 0), backup_change(hour, Some(1), 9)] {
             assert!(catalogue.apply(&change, u64::from(hour) * HOUR_MS + 9, NEWEST_VERSION));
@@ -34,26 +34,26 @@ fn add_backups(catalogue: &mut Catalogue, hours: impl IntoIterator<Item = u32>) 
 }
 
 /// Adds a complete but unverified backup to the catalogue, as release 0.1.3 did.
-fn add_unverified(catalogue: &mut Catalogue, location: &str, node: Option<NodeId>) {
+fn add_unverified_backup(catalogue: &mut BackupCatalogue, location: &str, node: Option<NodeId>) {
     let entry =
         BackupEntry { location: location.into(), node, cut_ms: Some(1), ..BackupEntry::default() };
     assert!(catalogue.apply(&CatalogueChange::Note(entry), HOUR_MS + 6, ClusterVersion::FIFTH));
 }
 
 /// Returns the hours in which the expired backups started.
-fn expired_backup_hours(catalogue: &Catalogue) -> Vec<u64> {
+fn expired_backup_hours(catalogue: &BackupCatalogue) -> Vec<u64> {
     catalogue.expired_backups(|_| true).iter().map(|it| it.begun_ms / HOUR_MS).collect()
 }
 
 #[test]
 fn one_backup_is_due_in_each_period_until_it_is_verified() {
     let mut catalogue = hourly_catalogue(2, 0);
-    add_unverified(&mut catalogue, "by hand", None);
-    add_unverified(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", Some(NodeId(1)));
+    add_unverified_backup(&mut catalogue, "by hand", None);
+    add_unverified_backup(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", Some(NodeId(1)));
     catalogue.apply(&backup_change(1, None, 0), HOUR_MS + 7, NEWEST_VERSION);
-    assert_eq!(catalogue.location_if_due(HOUR_MS + 8), Some("/b"));
+    assert_eq!(catalogue.location_of_due_backup(HOUR_MS + 8), Some("/b"));
     catalogue.apply(&backup_change(1, Some(1), 9), HOUR_MS + 9, NEWEST_VERSION);
-    let locations = [2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.location_if_due(at));
+    let locations = [2 * HOUR_MS - 1, 2 * HOUR_MS].map(|at| catalogue.location_of_due_backup(at));
     assert_eq!(locations, [None, Some("/b")]);
 }
 
@@ -62,7 +62,7 @@ fn old_and_unfinished_backups_expire_only_after_a_newer_one() {
     for (keep, keep_s, old) in [(2, 0, &[2, 1][..]), (0, 9_000, &[1]), (Schedule::KEEP_ALL, 0, &[])]
     {
         let mut catalogue = hourly_catalogue(keep, keep_s);
-        add_unverified(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", None);
+        add_unverified_backup(&mut catalogue, "/b/2026-01-01T00-00-00.000Z", None);
         add_backups(&mut catalogue, 1..=4);
         catalogue.apply(&backup_change(5, None, 0), 5 * HOUR_MS, NEWEST_VERSION);
         assert_eq!(expired_backup_hours(&catalogue), old);
@@ -83,7 +83,7 @@ fn unverified_backups_do_not_expire_older_ones() {
     let mut catalogue = hourly_catalogue(2, 0);
     for second in 0..4 {
         let location = format!("/b/2026-01-01T00-00-0{second}.000Z");
-        add_unverified(&mut catalogue, &location, Some(NodeId(1)));
+        add_unverified_backup(&mut catalogue, &location, Some(NodeId(1)));
     }
     add_backups(&mut catalogue, [2]);
     assert_eq!(expired_backup_hours(&catalogue), [0; 0]);
@@ -131,10 +131,9 @@ fn a_discarded_backup_is_never_listed_again() {
 fn a_schedule_inside_a_backup_is_rejected() {
     let mut catalogue = hourly_catalogue(1, 0);
     add_backups(&mut catalogue, [1]);
-    add_unverified(&mut catalogue, "/hand", None);
-    let is_apart = |to: &str| {
-        catalogue.check_not_nested(&Schedule { to: to.into(), ..Schedule::default() }).is_ok()
-    };
+    add_unverified_backup(&mut catalogue, "/hand", None);
+    let schedule_to = |to: &str| Schedule { to: to.into(), ..Schedule::default() };
+    let is_apart = |to: &str| catalogue.check_not_inside_backup(&schedule_to(to)).is_ok();
     let inner = format!("{}/x", catalogue.backups[0].location);
     let locations = ["/b", "/", "/hand2", "/hand/", &inner];
     assert_eq!(locations.map(is_apart), [true, true, true, false, false]);
@@ -143,7 +142,7 @@ fn a_schedule_inside_a_backup_is_rejected() {
 #[test]
 fn overdue_and_stalled_backups_are_reported() {
     let mut catalogue = hourly_catalogue(2, 0);
-    let troubles = |it: &Catalogue, now_ms| it.status(None, now_ms).troubles;
+    let troubles = |it: &BackupCatalogue, now_ms| it.status(None, now_ms).troubles;
     assert_eq!(troubles(&catalogue, 2 * HOUR_MS), [""; 0]);
     assert_eq!(troubles(&catalogue, 4 * HOUR_MS), ["no backup to /b has ended for 2 h"]);
 

@@ -2,22 +2,22 @@
 
 use super::MapDraft;
 use crate::balance::place_lanes;
-use crate::{AmendedGroup, Command, GroupInfo, MapAmendment, Reason, Refusal};
+use crate::{AmendedGroup, ChangeReason, Command, GroupInfo, MapAmendment, Refusal};
 
 impl MapDraft {
     pub(super) fn apply_amended(
         &mut self,
         plain: &Command,
         amendment: &MapAmendment,
-    ) -> Result<Reason, Refusal> {
+    ) -> Result<ChangeReason, Refusal> {
         let reason = match *plain {
-            Command::Arrange(layout) => Reason::SetLayout(layout),
+            Command::Arrange(layout) => ChangeReason::SetLayout(layout),
             _ => self.apply(plain)?,
         };
-        for AmendedGroup { group, members, leader } in &amendment.groups {
+        for AmendedGroup { group, members, leader } in &amendment.changed_groups {
             self.check_members(members)?;
             if *group == self.next_group {
-                self.next_group = self.group_id_after_adding(1, 1)?;
+                self.next_group = self.next_free_id_after_adding(1, 1)?;
                 let info = GroupInfo::new(*group, members.clone(), *leader, self.map.epoch + 1);
                 let incarnations = amendment.incarnations.clone();
                 self.map.groups.push(GroupInfo { incarnations, ..info });
@@ -27,7 +27,7 @@ impl MapDraft {
             info.members.clone_from(members);
             info.preferred_leader = *leader;
         }
-        for &(first, last, to) in &amendment.slots {
+        for &(first, last, to) in &amendment.moved_slots {
             let stays = self.map.active_groups().any(|it| it.id == to);
             let owners = self.map.slot_owners_mut().get_mut(usize::from(first)..=usize::from(last));
             owners.filter(|_| stays).ok_or(Refusal::NoChange)?.fill(to);

@@ -13,7 +13,7 @@ use super::balance::{
     assign_evenly, place_lanes, place_meta_group, spread_leaders, spread_replicas,
 };
 use super::{
-    Command, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, Policy, Reason, Refusal, ShardMap,
+    ChangeReason, Command, GROUPS_MAX, GroupInfo, Layout, META, NodeInfo, Policy, Refusal, ShardMap,
 };
 
 /// A working copy of the shard map and policy, from which the next epoch is built.
@@ -31,7 +31,7 @@ impl MapDraft {
         Self { map, next_group, policy, reconfigured_group: None }
     }
 
-    pub(super) fn apply(&mut self, command: &Command) -> Result<Reason, Refusal> {
+    pub(super) fn apply(&mut self, command: &Command) -> Result<ChangeReason, Refusal> {
         self.track_manual_changes(command);
         match command {
             Command::Join { groups, lanes, incarnations } => {
@@ -41,8 +41,8 @@ impl MapDraft {
             Command::Move { slots, to } => self.move_slots(slots, *to),
             Command::AddNode(node) => self.add_node(node, None),
             Command::AddNodeIn(node, zone) => self.add_node(node, Some(zone)),
-            Command::Drain(node) => self.drain(*node),
-            Command::Undrain(node) => self.undrain(*node),
+            Command::Drain(node) => self.drain_node(*node),
+            Command::Undrain(node) => self.undrain_node(*node),
             Command::RemoveNode(node) => self.remove_node(*node),
             Command::Forget(group) => self.forget_group(*group),
             Command::SetMembers { group, members, epoch } => {
@@ -61,29 +61,20 @@ impl MapDraft {
     /// Records which groups an operator has placed manually, until a command rebalances all groups. A cluster with the
     /// default policy records none, as before cluster version 5.
     fn track_manual_changes(&mut self, command: &Command) {
+        use Command::{AddNode, AddNodeIn, Drain, Forget, Join, SetLeader, SetMembers, Undrain};
         let has_policy = self.policy != Policy::default();
         let (map, Policy { handled, pinned, .. }) = (&self.map, &mut self.policy);
         match command {
             // Always record a manually chosen leader for an extra log (lane) of a multi-leader group, even under the
             // default policy. Otherwise it would be recomputed from the group's leader.
-            Command::SetLeader { group, .. } if group.lane() > 0 => {
-                handled.extend([*group, group.base()]);
-            }
+            SetLeader { group, .. } if group.lane() > 0 => handled.extend([*group, group.base()]),
             _ if !has_policy => {}
-            Command::SetMembers { group, .. } | Command::SetLeader { group, .. } => {
-                handled.insert(*group);
-            }
+            SetMembers { group, .. } | SetLeader { group, .. } => _ = handled.insert(*group),
             Command::Move { slots, to } => {
                 handled.extend(slots.iter().map(|&slot| map.group_of(slot)).chain([*to]));
             }
-            Command::AddNode(node) | Command::AddNodeIn(node, _) if map.node(node.id).is_some() => {
-            }
-            Command::AddNode(_)
-            | Command::AddNodeIn(..)
-            | Command::Drain(_)
-            | Command::Undrain(_)
-            | Command::Join { .. }
-            | Command::Forget(_) => {
+            AddNode(node) | AddNodeIn(node, _) if map.node(node.id).is_some() => {}
+            AddNode(_) | AddNodeIn(..) | Drain(_) | Undrain(_) | Join { .. } | Forget(_) => {
                 handled.retain(|it| it.lane() > 0 && pinned.contains(&it.base()));
             }
             _ => {}
@@ -110,21 +101,21 @@ impl MapDraft {
 
     fn add_groups(
         &mut self,
-        groups: u32,
+        added_group_count: u32,
         lanes: u16,
         incarnations: &[(NodeId, Incarnation)],
-    ) -> Result<Reason, Refusal> {
-        if groups == 0 || lanes == 0 {
+    ) -> Result<ChangeReason, Refusal> {
+        if added_group_count == 0 || lanes == 0 {
             return Err(Refusal::NoChange);
         }
         let replicas = self.eligible_nodes().len().min(self.policy.replicas.into());
         if usize::from(lanes) > replicas {
             return Err(Refusal::TooManyLanes { lanes: lanes.into(), replicas });
         }
-        let after = self.group_id_after_adding(groups, lanes)?;
+        let after = self.next_free_id_after_adding(added_group_count, lanes)?;
         let born = self.map.epoch + 1;
         let new = |id| {
-            // The new group's members and leader are chosen below.
+            // Start without members or a leader: `place_replicas` chooses them below.
             let info = GroupInfo::new(id, Vec::new(), NodeId(0), born);
             GroupInfo { incarnations: incarnations.to_vec(), ..info }
         };
@@ -136,18 +127,18 @@ impl MapDraft {
         self.next_group = after;
         self.place_replicas();
         self.balance_slots();
-        Ok(Reason::Join { groups })
+        Ok(ChangeReason::Join { added_group_count })
     }
 
     /// Returns the next free group ID after adding `groups` groups, or fails if they exceed the limits.
-    fn group_id_after_adding(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
+    fn next_free_id_after_adding(&self, groups: u32, lanes: u16) -> Result<GroupId, Refusal> {
         let listed = self.map.groups.len() + self.map.lanes.len();
         let has_room = listed + groups as usize * usize::from(lanes) <= GROUPS_MAX;
         let after = self.next_group.0.checked_add(groups).map(GroupId);
         after.filter(|&after| has_room && after <= GroupId::END).ok_or(Refusal::TooManyGroups)
     }
 
-    fn mark_groups_leaving(&mut self, groups: &[GroupId]) -> Result<Reason, Refusal> {
+    fn mark_groups_leaving(&mut self, groups: &[GroupId]) -> Result<ChangeReason, Refusal> {
         let mut new = Vec::new();
         for &group in groups {
             if self.has_group(group)? && self.map.leaving.insert(group) {
@@ -161,10 +152,10 @@ impl MapDraft {
             return Err(Refusal::LastGroup);
         }
         self.balance_slots();
-        Ok(Reason::Leave { groups: new })
+        Ok(ChangeReason::Leave { leaving_groups: new })
     }
 
-    fn move_slots(&mut self, slots: &[Slot], to: GroupId) -> Result<Reason, Refusal> {
+    fn move_slots(&mut self, slots: &[Slot], to: GroupId) -> Result<ChangeReason, Refusal> {
         if !self.has_group(to)? {
             return Err(Refusal::UnknownGroup(to));
         }
@@ -178,20 +169,20 @@ impl MapDraft {
             moved += u32::from(*owner != to);
             *owner = to;
         }
-        if moved == 0 { Err(Refusal::NoChange) } else { Ok(Reason::Move { slots: moved, to }) }
+        (moved > 0).then_some(ChangeReason::Move { slots: moved, to }).ok_or(Refusal::NoChange)
     }
 
-    fn set_layout(&mut self, layout: Layout) -> Result<Reason, Refusal> {
-        let owners = layout.resulting_owners(&self.map).ok_or(Refusal::NoChange)?;
+    fn set_layout(&mut self, layout: Layout) -> Result<ChangeReason, Refusal> {
+        let owners = layout.resulting_slot_owners(&self.map).ok_or(Refusal::NoChange)?;
         if layout == self.map.layout && owners == self.map.owning_groups() {
             return Err(Refusal::NoChange);
         }
         assign_evenly(self.map.slot_owners_mut(), &owners);
         self.map.layout = layout;
-        Ok(Reason::SetLayout(layout))
+        Ok(ChangeReason::SetLayout(layout))
     }
 
-    fn add_node(&mut self, node: &NodeInfo, zone: Option<&str>) -> Result<Reason, Refusal> {
+    fn add_node(&mut self, node: &NodeInfo, zone: Option<&str>) -> Result<ChangeReason, Refusal> {
         self.check_node(node)?;
         let nodes = &mut self.map.nodes;
         match nodes.binary_search_by_key(&node.id, |known| known.id) {
@@ -204,7 +195,7 @@ impl MapDraft {
                 self.place_replicas();
             }
         }
-        Ok(Reason::AddNode(node.id))
+        Ok(ChangeReason::AddNode(node.id))
     }
 
     /// Checks that a node's ID and addresses are valid, and that no other node uses the addresses.
@@ -216,25 +207,23 @@ impl MapDraft {
             if address.len() > ADDRESS_MAX {
                 return Err(Refusal::LongAddress { length: address.len() });
             }
-            let listens = |other: &&NodeInfo| {
-                other.id != node.id
-                    && [&other.client_address, &other.peer_address].contains(&address)
-            };
-            if let Some(other) = self.map.nodes.iter().find(listens) {
+            let listens =
+                |it: &&NodeInfo| [&it.client_address, &it.peer_address].contains(&address);
+            if let Some(other) = self.map.nodes.iter().filter(|it| it.id != node.id).find(listens) {
                 return Err(Refusal::AddressTaken { node: other.id, address: address.clone() });
             }
         }
         Ok(())
     }
 
-    fn drain(&mut self, node: NodeId) -> Result<Reason, Refusal> {
+    fn drain_node(&mut self, node: NodeId) -> Result<ChangeReason, Refusal> {
         self.map.node(node).ok_or(Refusal::UnknownNode(node))?;
         if !self.map.draining.insert(node) {
             return Err(Refusal::NoChange);
         }
         self.check_enough_nodes()?;
         self.place_replicas();
-        Ok(Reason::Drain(node))
+        Ok(ChangeReason::Drain(node))
     }
 
     /// Checks that enough eligible nodes remain for every group's replicas.
@@ -246,16 +235,16 @@ impl MapDraft {
         })
     }
 
-    fn undrain(&mut self, node: NodeId) -> Result<Reason, Refusal> {
+    fn undrain_node(&mut self, node: NodeId) -> Result<ChangeReason, Refusal> {
         self.map.node(node).ok_or(Refusal::UnknownNode(node))?;
         if !self.map.draining.remove(&node) {
             return Err(Refusal::NoChange);
         }
         self.place_replicas();
-        Ok(Reason::Undrain(node))
+        Ok(ChangeReason::Undrain(node))
     }
 
-    fn remove_node(&mut self, node: NodeId) -> Result<Reason, Refusal> {
+    fn remove_node(&mut self, node: NodeId) -> Result<ChangeReason, Refusal> {
         if self.map.node(node).is_none() {
             return Err(Refusal::NoChange);
         }
@@ -267,10 +256,10 @@ impl MapDraft {
         self.policy.zones.remove(&node);
         self.policy.away.remove(&node);
         self.policy.lost.remove(&node);
-        Ok(Reason::RemoveNode(node))
+        Ok(ChangeReason::RemoveNode(node))
     }
 
-    fn forget_group(&mut self, group: GroupId) -> Result<Reason, Refusal> {
+    fn forget_group(&mut self, group: GroupId) -> Result<ChangeReason, Refusal> {
         if !self.has_group(group)? {
             return Err(Refusal::NoChange);
         }
@@ -282,7 +271,7 @@ impl MapDraft {
         self.policy.pinned.remove(&group);
         self.policy.handled.retain(|it| it.lane() == 0 || it.base() != group);
         self.place_replicas();
-        Ok(Reason::Forget(group))
+        Ok(ChangeReason::Forget(group))
     }
 
     /// Removes lost groups in one step, since no replica remains that clients could query.
@@ -308,7 +297,7 @@ impl MapDraft {
         group: GroupId,
         members: &[NodeId],
         since: u64,
-    ) -> Result<Reason, Refusal> {
+    ) -> Result<ChangeReason, Refusal> {
         if !self.has_group(group)? {
             return Err(Refusal::UnknownGroup(group));
         }
@@ -328,14 +317,15 @@ impl MapDraft {
             place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
             self.reconfigured_group = Some(group);
         } else {
-            // The group's actual members are invalid, so it must reconfigure even if the map's members stay the same.
+            // The reported members are not allowed, so force a membership change, even if the map's member list is
+            // unchanged.
             info.members_epoch = epoch;
             self.place_replicas();
         }
-        Ok(Reason::SetMembers(group))
+        Ok(ChangeReason::SetMembers(group))
     }
 
-    fn set_leader(&mut self, group: GroupId, leader: NodeId) -> Result<Reason, Refusal> {
+    fn set_leader(&mut self, group: GroupId, leader: NodeId) -> Result<ChangeReason, Refusal> {
         let ShardMap { meta, groups, lanes, .. } = &mut self.map;
         let mut groups = std::iter::once(meta).chain(groups).chain(lanes);
         let info = groups.find(|info| info.id == group).ok_or(Refusal::UnknownGroup(group))?;
@@ -346,7 +336,7 @@ impl MapDraft {
             return Err(Refusal::NoChange);
         }
         place_lanes(&mut self.map.lanes, &self.map.groups, &self.policy.handled);
-        Ok(Reason::SetLeader { group, leader })
+        Ok(ChangeReason::SetLeader { group, leader })
     }
 
     /// Whether a data group is still in the map. Fails for the meta group and for IDs that were never allocated.

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use sunstar_base::{GroupId, Incarnation, NodeId};
 
 use super::MapDraft;
-use crate::balance::{place_lanes, replace_invalid_leaders, trim_replicas};
+use crate::balance::{place_lanes, remove_excess_replicas, replace_invalid_leaders};
 use crate::policy::REPLICA_COUNTS;
 use crate::step::DESCRIPTION_BYTES_MAX;
-use crate::{Action, GroupInfo, Layout, PolicyChange, Reason, Refusal, Step};
+use crate::{Action, ChangeReason, GroupInfo, Layout, PlacementStep, PolicyChange, Refusal};
 
 impl MapDraft {
-    pub(super) fn set_policy(&mut self, change: &PolicyChange) -> Result<Reason, Refusal> {
+    pub(super) fn set_policy(&mut self, change: &PolicyChange) -> Result<ChangeReason, Refusal> {
         let before = self.policy.clone();
         self.policy.apply_settings(&change.settings);
         if change.is_from_flags {
@@ -24,11 +24,11 @@ impl MapDraft {
             self.map.node(node).ok_or(Refusal::UnknownNode(node))?;
             insert_or_remove(&mut self.policy.away, node, is_away);
         }
-        for &(group, is_pinned) in &change.pins {
+        for &(group, is_pinned) in &change.group_pin_changes {
             let info = self.map.group(group).filter(|_| group.lane() == 0);
             info.ok_or(Refusal::UnknownGroup(group))?;
             insert_or_remove(&mut self.policy.pinned, group, is_pinned);
-            // A multi-leader group that an operator has pinned keeps the manually chosen leaders of its extra logs (lanes).
+            // Forget the operator's manual changes, except that a pinned group keeps the leaders chosen for its extra logs.
             self.policy.handled.retain(|it| it.base() != group || is_pinned && it.lane() > 0);
         }
         if let Some(replicas) = change.settings.replicas {
@@ -36,16 +36,16 @@ impl MapDraft {
         }
         if self.policy.replicas != before.replicas {
             self.policy.handled.clear();
-            trim_replicas(&mut self.map.groups, &self.policy);
-            trim_replicas(std::slice::from_mut(&mut self.map.meta), &self.policy);
+            remove_excess_replicas(&mut self.map.groups, &self.policy);
+            remove_excess_replicas(std::slice::from_mut(&mut self.map.meta), &self.policy);
             self.place_replicas();
-            return Ok(Reason::Policy(format!("{} replicas", self.policy.replicas)));
+            return Ok(ChangeReason::Policy(format!("{} replicas", self.policy.replicas)));
         }
         if self.policy.leader_zone != before.leader_zone {
             self.place_leaders();
         }
         let zone = Some(self.policy.leader_zone.as_str()).filter(|it| !it.is_empty());
-        Ok(Reason::Policy(format!("leaders in {}", zone.unwrap_or("any zone"))))
+        Ok(ChangeReason::Policy(format!("leaders in {}", zone.unwrap_or("any zone"))))
     }
 
     pub(super) fn set_zone(&mut self, node: NodeId, zone: &str) -> Result<(), Refusal> {
@@ -70,12 +70,12 @@ impl MapDraft {
         }
     }
 
-    pub(super) fn apply_step(&mut self, step: &Step) -> Result<Reason, Refusal> {
+    pub(super) fn apply_step(&mut self, step: &PlacementStep) -> Result<ChangeReason, Refusal> {
         if step.epoch != self.map.epoch || self.policy.is_paused {
             return Err(Refusal::NoChange);
         }
         match &step.action {
-            Action::Place { groups, lost_nodes } => self.place(groups, lost_nodes)?,
+            Action::Place { groups, lost_nodes } => self.set_group_members(groups, lost_nodes)?,
             Action::ReinstateNode(node) => {
                 self.policy.lost.remove(node);
                 self.place_replicas();
@@ -84,16 +84,20 @@ impl MapDraft {
             Action::MoveSlots { from, to, ranges } => self.move_ranges(*from, *to, ranges)?,
             Action::SetLeader(group, leader) => _ = self.set_leader(*group, *leader)?,
         }
-        Ok(Reason::Step(
+        Ok(ChangeReason::Step(
             step.reason[..step.reason.floor_char_boundary(DESCRIPTION_BYTES_MAX)].to_owned(),
         ))
     }
 
-    fn place(&mut self, groups: &[(GroupId, Vec<NodeId>)], lost: &[NodeId]) -> Result<(), Refusal> {
+    fn set_group_members(
+        &mut self,
+        groups: &[(GroupId, Vec<NodeId>)],
+        lost: &[NodeId],
+    ) -> Result<(), Refusal> {
         for (group, members) in groups {
             self.check_members(members)?;
-            // Recheck that the group is not pinned: pinning it after this change was planned leaves the map's epoch the
-            // same.
+            // An operator may have exempted (pinned) the group since this change was planned. That starts no new epoch,
+            // so check again here.
             let is_pinned = self.policy.pinned.contains(group);
             let mut all = std::iter::once(&mut self.map.meta).chain(&mut self.map.groups);
             let info = all.find(|it| it.id == *group && !is_pinned).ok_or(Refusal::NoChange)?;
@@ -106,7 +110,7 @@ impl MapDraft {
         if !lost.is_empty() {
             self.check_enough_nodes()?;
         }
-        self.repair_leaders();
+        self.replace_ineligible_leaders();
         Ok(())
     }
 
@@ -117,10 +121,10 @@ impl MapDraft {
     ) -> Result<(), Refusal> {
         self.check_members(members)?;
         let (id, born) = (self.next_group, self.map.epoch + 1);
-        self.next_group = self.group_id_after_adding(1, 1)?;
+        self.next_group = self.next_free_id_after_adding(1, 1)?;
         let info = GroupInfo::new(id, members.to_vec(), NodeId(0), born);
         self.map.groups.push(GroupInfo { incarnations: incarnations.to_vec(), ..info });
-        self.repair_leaders();
+        self.replace_ineligible_leaders();
         Ok(())
     }
 
@@ -131,7 +135,7 @@ impl MapDraft {
         runs: &[(u16, u16)],
     ) -> Result<(), Refusal> {
         let stays = self.map.active_groups().any(|it| it.id == to);
-        if !stays || self.policy.skips_balancing(from) || self.policy.skips_balancing(to) {
+        if !stays || self.policy.is_balancing_exempt(from) || self.policy.is_balancing_exempt(to) {
             return Err(Refusal::NoChange);
         }
         for &(first, last) in runs {
@@ -151,7 +155,7 @@ impl MapDraft {
     }
 
     /// Replaces only the preferred leaders that have become ineligible, to keep an automatic shard map change small.
-    pub(crate) fn repair_leaders(&mut self) {
+    pub(crate) fn replace_ineligible_leaders(&mut self) {
         let slots = self.map.slot_counts();
         replace_invalid_leaders(&mut self.map.groups, &slots, &self.policy);
         replace_invalid_leaders(std::slice::from_mut(&mut self.map.meta), &slots, &self.policy);

@@ -11,9 +11,9 @@ fn scattered_moves_evict_the_oldest_history() {
         let to = GroupId(1 + turn % 2);
         master.apply(&Command::Move { slots: slots.clone(), to }, WallTime(0)).expect("accepted");
     }
-    let ranges: usize = master.history().map(|change| change.moved_ranges.len()).sum();
+    let ranges: usize = master.map_history().map(|change| change.moved_ranges.len()).sum();
     assert!((HISTORY_ITEMS_MAX - slots.len()..=HISTORY_ITEMS_MAX).contains(&ranges), "{ranges}");
-    let oldest = master.history().next().expect("some").epoch - 1;
+    let oldest = master.map_history().next().expect("some").epoch - 1;
     assert_eq!(master.map_at(oldest).map(|map| map.epoch), Some(oldest));
     assert_eq!(master.map_at(oldest - 1), None);
 }
@@ -28,7 +28,7 @@ fn history_is_limited_to_epochs_max() {
     }
     let latest = EPOCHS_MAX as u64 + 1;
     assert_eq!(master.latest().epoch, latest);
-    assert_eq!(master.history().len(), EPOCHS_MAX - 1);
+    assert_eq!(master.map_history().len(), EPOCHS_MAX - 1);
     assert_eq!(master.map_at(1), None);
     assert_eq!(master.map_at(2).map(|map| map.epoch), Some(2));
 }
@@ -40,10 +40,8 @@ fn history_describes_each_change() {
     master.apply(&join(1, 1), WallTime(5)).expect("accepted");
     master.apply(&Command::Leave { groups: vec![GroupId(1)] }, WallTime(7)).expect("accepted");
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
-    let descriptions: Vec<_> = master
-        .history()
-        .map(|change| (change.epoch, change.at.0, change.reason.to_string(), change.moved_slots()))
-        .collect();
+    let describe = |it: &Change| (it.epoch, it.at.0, it.reason.to_string(), it.moved_slots());
+    let descriptions: Vec<_> = master.map_history().map(describe).collect();
     let expected = [
         (2, 5, "join 1".to_owned(), 5461),
         (3, 7, "leave g1".to_owned(), 5462),
@@ -61,11 +59,11 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
     master.apply(&Command::Drain(NodeId(2)), WallTime(9)).expect("accepted");
     let parts = MasterParts {
         policy: crate::Policy::default(),
-        catalogue: crate::Catalogue::default(),
+        catalogue: crate::BackupCatalogue::default(),
         users: master.users().clone(),
         recovery: None,
         map: master.latest().to_parts(),
-        history: master.history().cloned().collect(),
+        map_history: master.map_history().cloned().collect(),
         next_group: master.next_group(),
     };
     assert_eq!(Master::from_parts(parts.clone()).as_ref(), Ok(&master));
@@ -82,7 +80,7 @@ fn a_history_that_does_not_lead_to_the_map_is_refused() {
     ];
     for (place, corrupt) in corruptions.into_iter().enumerate() {
         let mut parts = parts.clone();
-        corrupt(&mut parts.history);
+        corrupt(&mut parts.map_history);
         let refused = Master::from_parts(parts);
         assert!(matches!(refused, Err(PlacementError::InvalidHistory(_))), "{place}: {refused:?}");
     }

@@ -72,9 +72,8 @@ fn leaders_of_new_groups_are_spread_over_cores() {
 /// Returns the preferred leader of each lane of the multi-leader group 1.
 fn lane_leaders(master: &Master) -> Vec<u64> {
     let map = master.latest();
-    map.lanes_of(GroupId(1))
-        .map(|lane| map.group(lane).expect("listed").preferred_leader.0)
-        .collect()
+    let lanes = map.lanes_of(GroupId(1));
+    lanes.map(|lane| map.group(lane).expect("listed").preferred_leader.0).collect()
 }
 
 fn with_lanes(nodes: u64, groups: u32, lanes: u16) -> Result<ShardMap, Refusal> {
@@ -86,7 +85,7 @@ fn set_lane_leader(master: &mut Master, lane: u16, leader: u64) -> Result<u64, R
 }
 
 #[test]
-fn a_first_map_has_lanes_only_if_asked() {
+fn the_initial_shard_map_has_multi_leader_groups_only_on_request() {
     assert_eq!(with_lanes(3, 5_000, 1).as_ref(), Ok(new_master(3, 5_000).latest()));
     let map = with_lanes(5, 7, 3).expect("three replicas");
     assert_eq!(ShardMap::from_parts(map.to_parts()).as_ref(), Ok(&map));
@@ -114,8 +113,8 @@ fn a_lane_keeps_its_manual_leader_until_a_full_rebalance() {
 
     for (is_pinned, leaders) in [(true, [1, 3]), (false, [1, 2])] {
         let mut master = master.clone();
-        let pins = Vec::from_iter(is_pinned.then_some((GroupId(1), true)));
-        let change = PolicyChange { pins, ..PolicyChange::default() };
+        let group_pin_changes = Vec::from_iter(is_pinned.then_some((GroupId(1), true)));
+        let change = PolicyChange { group_pin_changes, ..PolicyChange::default() };
         _ = apply(&mut master, &Command::SetPolicy(change));
         apply(&mut master, &Command::AddNode(node_info(4))).expect("new");
         assert_eq!(lane_leaders(&master), leaders);
@@ -219,7 +218,7 @@ fn the_map_records_manual_member_and_leader_changes() {
     apply(&mut master, &Command::Drain(NodeId(2))).expect("four are left");
     let epoch = master.latest().epoch;
     assert_eq!(apply(&mut master, &set(&[1], 1)), Err(Refusal::NoChange));
-    // If a manually chosen member is draining, the group must reconfigure, even back to the map's previous members.
+    // An operator adds a draining node by hand. The group must change members again, even if back to the old ones.
     let named = master.latest().groups[0].members.clone();
     let members = named[1..].iter().copied().chain([NodeId(2)]).collect();
     let set = Command::SetMembers { group: GroupId(1), members, epoch };
@@ -234,6 +233,7 @@ fn invalid_commands_are_rejected_with_a_reason() {
     let mut master = new_master(3, 2);
     let (g1, g2, g9) = (GroupId(1), GroupId(2), GroupId(9));
     let slot = Slot::new(7).expect("small");
+    let address = "host2:1".to_owned();
     let add_node_at = |peer_address| Command::AddNode(NodeInfo { peer_address, ..node_info(4) });
     for (command, refusal) in [
         (join(0, 1), Refusal::NoChange),
@@ -252,10 +252,7 @@ fn invalid_commands_are_rejected_with_a_reason() {
         (Command::AddNode(node_info(0)), Refusal::ZeroNode),
         (add_node_at("h".repeat(263)), Refusal::LongAddress { length: 263 }),
         (Command::AddNode(node_info(3)), Refusal::NoChange),
-        (
-            add_node_at("host2:1".to_owned()),
-            Refusal::AddressTaken { node: NodeId(2), address: "host2:1".to_owned() },
-        ),
+        (add_node_at(address.clone()), Refusal::AddressTaken { node: NodeId(2), address }),
         (Command::Drain(NodeId(8)), Refusal::UnknownNode(NodeId(8))),
         (Command::Undrain(NodeId(1)), Refusal::NoChange),
     ] {

@@ -1,4 +1,4 @@
-//! Prepares a command for the log: adjusts it to the actual sizes and node health, then checks that it is safe.
+//! Vets a shard map change before it is proposed: adapts it to data sizes and node health, and checks its safety.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use super::replica_placer::{PlacementOptions, improve_placement};
 use super::safety_check::{Initiator, SafetyViolation, check_safety};
 use crate::balance::assign_evenly;
 use crate::draft::MapDraft;
-use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, Step};
+use crate::{Action, Command, GroupInfo, Layout, MapAmendment, Master, PlacementStep};
 
 /// The shard master's state as its leader sees it, with the whole log applied.
 #[derive(Clone, Copy, Debug)]
@@ -19,61 +19,61 @@ pub struct MasterView<'a> {
     /// The shard master's state machine.
     pub master: &'a Master,
     /// The cluster version under which the next log entry is applied.
-    pub version: ClusterVersion,
+    pub cluster_version: ClusterVersion,
     /// The node that leads the shard master.
     pub leader: NodeId,
     /// The groups whose actual members match the map.
-    pub converged_groups: &'a BTreeSet<GroupId>,
+    pub groups_matching_map: &'a BTreeSet<GroupId>,
 }
 
 /// A shard master command ready to be proposed, with the map that it produces and the result of its safety check.
-pub(super) struct AdjustedCommand {
+pub(super) struct SafetyCheckedCommand {
     pub(super) command: Command,
     pub(super) resulting_map: MapDraft,
-    pub(super) check_result: Result<(), SafetyViolation>,
+    pub(super) safety_check_result: Result<(), SafetyViolation>,
 }
 
-/// Adapts a command to group sizes and node health, if the cluster version allows. Invalid commands stay unchanged.
+/// Adjusts a valid shard map change to the actual data sizes and node health, if the cluster version supports that.
 pub(super) fn adjust_command(
     stats: &CapacityStats,
     view: MasterView<'_>,
     command: Command,
     initiator: Initiator,
-) -> AdjustedCommand {
-    let (master, amends) = (view.master, view.version.rules().amends_placements());
+) -> SafetyCheckedCommand {
+    let (master, amends) = (view.master, view.cluster_version.rules().amends_placements());
     let fitted = |command: Command, after: MapDraft| {
-        let check_result = check_safety(stats, master, &after, initiator);
-        AdjustedCommand { command, resulting_map: after, check_result }
+        let safety_check_result = check_safety(stats, master, &after, initiator);
+        SafetyCheckedCommand { command, resulting_map: after, safety_check_result }
     };
     if let Command::Arrange(layout) = command
         && amends
         && let Some(after) = gather_in_one_group(stats, master, layout)
     {
-        return fitted(amend_layout_command(master, command, &after), after);
+        return fitted(amend_to_match_map(master, command, &after), after);
     }
     let mut plain = master.working_copy();
     if plain.apply(&command).is_err() {
         return fitted(command, master.working_copy());
     }
-    if !amends || !places_by_count(&command) {
+    if !amends || !evens_out_placement_counts(&command) {
         return fitted(command, plain);
     }
     let moves_empty_groups = !matches!(command, Command::Move { .. });
     let avoiding = avoid_quorumless_groups(stats, master, &plain).filter(|_| moves_empty_groups);
-    let refitted = |may_defer_drain| {
+    let refitted = |may_stay_on_draining_node| {
         let chosen = avoiding.as_ref().unwrap_or(&plain);
-        let options = PlacementOptions { moves_empty_groups, may_defer_drain };
+        let options = PlacementOptions { moves_empty_groups, may_stay_on_draining_node };
         let after = improve_placement(stats, master, chosen, options);
         let command = match MapAmendment::from_diff(&plain.map, &after.map) {
             Some(_) if matches!(command, Command::Arrange(_)) => {
-                amend_layout_command(master, command.clone(), &after)
+                amend_to_match_map(master, command.clone(), &after)
             }
             amendment => command.clone().with_amendment(amendment),
         };
         fitted(command, after)
     };
     let at_once = refitted(false);
-    if at_once.check_result.is_ok() || plain.map.draining.is_empty() {
+    if at_once.safety_check_result.is_ok() || plain.map.draining.is_empty() {
         return at_once;
     }
     let deferred = refitted(true);
@@ -81,20 +81,21 @@ pub(super) fn adjust_command(
         !matches!(command, Command::Drain(_))
             || evacuation::would_finish_drain(stats, &deferred.resulting_map)
     };
-    if deferred.check_result.is_ok() && would_end() { deferred } else { at_once }
+    if deferred.safety_check_result.is_ok() && would_end() { deferred } else { at_once }
 }
 
-/// Returns the slot redistribution `command`, with the corrections that make it produce the shard map `after`.
-fn amend_layout_command(master: &Master, command: Command, after: &MapDraft) -> Command {
+/// Extends `command`, which redistributes slots over groups, so that applying it yields the shard map `after`.
+fn amend_to_match_map(master: &Master, command: Command, after: &MapDraft) -> Command {
     match MapAmendment::from_diff(master.latest(), &after.map) {
-        // No slot needs to move, so return a command that is rejected as `NoChange`. The original one might move slots.
+        // The wanted map equals the current one, but the unamended `command` might still move slots. Substitute a
+        // no-op, which is rejected as `NoChange`.
         None => Command::Arrange(Layout::Manual),
         amendment => command.with_amendment(amendment),
     }
 }
 
-/// If the proposed map `plain` gives slots to groups without a quorum, returns a copy that divides the slots among its
-/// other slot-owning groups.
+/// If the proposed shard map `plain` assigns slots to groups that have lost their quorum, returns a copy that spreads
+/// the slots evenly over only those of its slot owners that still have a quorum.
 fn avoid_quorumless_groups(
     stats: &CapacityStats,
     master: &Master,
@@ -111,20 +112,19 @@ fn avoid_quorumless_groups(
 }
 
 /// Returns the command to log for an automatic step, unless the step fails the safety check.
-pub(super) fn admit_step(
+pub(super) fn safety_checked_command(
     stats: &CapacityStats,
     view: MasterView<'_>,
     command: Command,
 ) -> Result<Command, SafetyViolation> {
-    let AdjustedCommand { command, check_result, .. } =
-        adjust_command(stats, view, command, Initiator::Automatic);
-    check_result.map(|()| command)
+    let checked = adjust_command(stats, view, command, Initiator::Automatic);
+    checked.safety_check_result.map(|()| checked.command)
 }
 
 /// Whether the command places replicas or slots by evening out their counts, rather than naming destinations.
-fn places_by_count(command: &Command) -> bool {
+fn evens_out_placement_counts(command: &Command) -> bool {
     match command {
-        Command::Take(Step { action, .. }) => matches!(action, Action::ReinstateNode(_)),
+        Command::Take(PlacementStep { action, .. }) => matches!(action, Action::ReinstateNode(_)),
         Command::SetMembers { .. } | Command::SetLeader { .. } | Command::Amended(..) => false,
         _ => true,
     }
@@ -134,15 +134,14 @@ fn places_by_count(command: &Command) -> bool {
 /// not be so full that the balancer would spread the slots again.
 fn gather_in_one_group(stats: &CapacityStats, master: &Master, layout: Layout) -> Option<MapDraft> {
     let map = master.latest();
-    let is_new = layout == Layout::New && map.has_initial_owners();
+    let is_new = layout == Layout::New && map.slots_have_initial_owners();
     if !is_new && !matches!(layout, Layout::Gathered | Layout::Pinned) {
         return None;
     }
     let (counts, mut groups): (_, Vec<&GroupInfo>) =
         (map.slot_counts(), map.active_groups().collect());
-    let up = |group: &GroupInfo| {
-        group.members.iter().filter(|it| !stats.down_nodes.contains(it)).count()
-    };
+    let is_up = |node: &&NodeId| !stats.down_nodes.contains(node);
+    let up = |group: &GroupInfo| group.members.iter().filter(is_up).count();
     // Prefer a group that already owns many slots, because fewer slots then have to move.
     let halves = |group: &GroupInfo| counts.get(&group.id).map(|it| it.div_ceil(SLOT_COUNT / 2));
     groups.sort_by_key(|group| Reverse((up(group), halves(group))));
@@ -151,11 +150,11 @@ fn gather_in_one_group(stats: &CapacityStats, master: &Master, layout: Layout) -
         draft.map.slot_owners_mut().fill(group.id);
         draft.map.layout = layout;
         let bytes = stats.sizes.by_group(&draft.map)[&group.id];
-        let is_half_free = |node| stats.utilization(node, bytes) <= MemoryUtilization::HALF;
+        let is_half_free = |node| stats.utilization(node, bytes) <= MemoryUtilization::HALF_FULL;
         let would_stay = layout == Layout::Pinned
             || map.nodes.len() == group.members.len()
             || group.members.iter().copied().all(is_half_free);
-        // If the data's size is unknown, do not assume that it needs several groups. The caller reports the unknown size.
+        // Accept a single group even if the data's size is unknown. The caller reports the unknown size.
         let verdict = check_safety(stats, master, &draft, Initiator::Operator);
         (would_stay && matches!(verdict, Ok(()) | Err(SafetyViolation::UnknownSize(_))))
             .then_some(draft)

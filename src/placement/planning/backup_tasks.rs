@@ -10,7 +10,7 @@ use crate::NodeTasks;
 
 /// The retry delays of a failed backup in seconds: on any node, and on the same node. Capped at the backup period.
 const BACKUP_RETRY_S: u64 = 10;
-const SAME_NODE_RETRY_S: u64 = 60;
+const SAME_NODE_RETRY_DELAY_S: u64 = 60;
 
 fn backup_workers<'a>(input: &PlanInput<'a>) -> Vec<(NodeId, &'a BackupTaskState)> {
     input.health.iter().filter_map(|(&node, it)| Some((node, &it.state()?.backup))).collect()
@@ -32,8 +32,8 @@ pub(super) fn last_failure(input: &PlanInput<'_>) -> Option<String> {
     failed.min().map(|(_, node, cause)| format!("the schedule of backups fails on {node}: {cause}"))
 }
 
-/// Assigns backup tasks to nodes. The same node keeps taking the backups while it succeeds: it would notice an
-/// unmounted share, and a directory that is not shared then has all backups.
+/// Assigns backup tasks to nodes. One node takes all backups until it fails. That way it notices if a network share is
+/// no longer mounted, and if the directory is local, all backups end up in one place.
 pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks> {
     let (catalogue, mut workers) = (input.view.master.catalogue(), backup_workers(input));
     let Some(schedule) = &catalogue.schedule else { return BTreeMap::new() };
@@ -45,13 +45,13 @@ pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks>
         return BTreeMap::new();
     }
     let doubts_directory = workers.iter().any(|(_, work)| work.misses_backups);
-    workers.retain(|(_, work)| work.verifies && may_retry(work, SAME_NODE_RETRY_S));
+    workers.retain(|(_, work)| work.verifies && may_retry(work, SAME_NODE_RETRY_DELAY_S));
     let last = catalogue.complete_backups().next().and_then(|it| it.node);
     let tidy = Some(catalogue.last_success_ms());
     let needs_pruning = |&&(node, work): &&(NodeId, &BackupTaskState)| {
         Some(node) != last
             && work.tidied != tidy
-            && catalogue.scheduled().any(|it| it.node == Some(node))
+            && catalogue.scheduled_backups().any(|it| it.node == Some(node))
     };
     let to_prune = workers.iter().filter(needs_pruning);
     let mut tasks: BTreeMap<_, _> =
@@ -59,7 +59,7 @@ pub(super) fn assign_tasks(input: &PlanInput<'_>) -> BTreeMap<NodeId, NodeTasks>
     let rank = |&&(node, work): &&(NodeId, _)| {
         (seconds_since_failure(input, work).unwrap_or(u64::MAX), Some(node) == last)
     };
-    if let Some(to) = catalogue.location_if_due(input.now.0 / 1_000)
+    if let Some(to) = catalogue.location_of_due_backup(input.now.0 / 1_000)
         && let Some(&(backup_node, _)) = workers.iter().rev().max_by_key(rank)
     {
         let back_up = Some(to.to_owned());

@@ -40,11 +40,8 @@ pub(super) struct CapacityStats {
 impl MemoryCapacity {
     pub(super) fn new(state: &NodeState, evictable: &EvictionEstimate) -> Self {
         let whole = state.memory.min(if state.maxmemory == 0 { u64::MAX } else { state.maxmemory });
-        let evictable_bytes = if state.evicts {
-            evictable.min_evictable_bytes(whole / 100 * MEMORY_PERCENT_MAX)
-        } else {
-            0
-        };
+        let usable = whole / 100 * MEMORY_PERCENT_MAX;
+        let evictable_bytes = if state.evicts { evictable.min_evictable_bytes(usable) } else { 0 };
         let bytes_max =
             whole.saturating_add((evictable_bytes / MEMORY_PERCENT_MAX).saturating_mul(100));
         Self { bytes_max: bytes_max.min(state.memory), soft_limit_bytes: whole.max(1) }
@@ -53,7 +50,7 @@ impl MemoryCapacity {
 
 impl MemoryUtilization {
     /// The memory utilization (50 %) up to which slots stay in few groups and no data moves to balance memory.
-    pub(super) const HALF: Self = Self(1 << 63);
+    pub(super) const HALF_FULL: Self = Self(1 << 63);
 
     /// The utilization (75 %) above which data is moved off a node without delay.
     pub(super) const CRITICAL: Self = Self(3 << 62);
@@ -63,13 +60,13 @@ impl MemoryUtilization {
     }
 
     /// Returns this fraction of `whole` bytes, rounded.
-    pub(super) fn bytes_of(self, whole: u64) -> u64 {
+    pub(super) fn fraction_of_bytes(self, whole: u64) -> u64 {
         let bytes = self.0.saturating_mul(whole.into()).saturating_add(1 << 63) >> 64;
         u64::try_from(bytes).expect("128 bits less 64")
     }
 
     pub(super) fn percent(self) -> u64 {
-        self.bytes_of(100)
+        self.fraction_of_bytes(100)
     }
 }
 
@@ -98,7 +95,8 @@ impl CapacityStats {
 
     /// Returns the size of an undeleted old replica of `group` on `node`, up to `bytes`. [`Self::node_memory_used`] counts it.
     pub(super) fn leftover_bytes(&self, node: NodeId, group: GroupId, bytes: u64) -> u64 {
-        self.leftover_sizes.get(&node).and_then(|it| it.get(&group)).map_or(0, |&it| it.min(bytes))
+        let size = self.leftover_sizes.get(&node).and_then(|it| it.get(&group));
+        size.map_or(0, |&it| it.min(bytes))
     }
 
     /// Whether `node` has enough memory for replicas of `bytes` in total.

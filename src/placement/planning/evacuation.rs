@@ -9,23 +9,23 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::CapacityStats;
-use super::safety_check::non_lane_groups;
+use super::safety_check::meta_and_data_groups;
 use super::split::{GroupSplit, with_member_replaced};
 use crate::draft::MapDraft;
-use crate::{Action, Command, GroupInfo, Policy, ShardMap, Step};
+use crate::{Action, Command, GroupInfo, PlacementStep, Policy, ShardMap};
 
 /// The maximum number of shard map changes simulated to predict whether a node can be fully drained.
 const DRAIN_LOOKAHEAD_STEPS: usize = 256;
 
 /// Returns the replicas that are still on draining nodes, largest first.
-pub(super) fn to_drain<'a>(
+pub(super) fn replicas_on_draining_nodes<'a>(
     stats: &CapacityStats,
     map: &'a ShardMap,
 ) -> Vec<(&'a GroupInfo, NodeId)> {
     let drained = |group: &'a GroupInfo| {
         group.members.iter().filter(|it| map.draining.contains(it)).map(move |&node| (group, node))
     };
-    let mut left: Vec<_> = non_lane_groups(map).flat_map(drained).collect();
+    let mut left: Vec<_> = meta_and_data_groups(map).flat_map(drained).collect();
     if left.len() > 1 {
         let sizes = stats.sizes.by_group(map);
         left.sort_by_key(|(group, _)| Reverse(sizes.get(&group.id).copied()));
@@ -86,13 +86,12 @@ pub(super) fn would_finish_drain(stats: &CapacityStats, draft: &MapDraft) -> boo
     let mut draft = draft.clone();
     draft.policy.is_paused = false;
     for _ in 0..DRAIN_LOOKAHEAD_STEPS {
-        let Some(&(group, from)) = to_drain(stats, &draft.map).first() else { return true };
-        let Some((reason, action)) =
-            EvacuationPlanner::new(stats, &draft.map, &draft.policy).next_step(group, from)
-        else {
-            return false;
-        };
-        if draft.apply(&Command::Take(Step { epoch: draft.map.epoch, reason, action })).is_err() {
+        let remaining = replicas_on_draining_nodes(stats, &draft.map);
+        let Some(&(group, from)) = remaining.first() else { return true };
+        let next = EvacuationPlanner::new(stats, &draft.map, &draft.policy).next_step(group, from);
+        let Some((reason, action)) = next else { return false };
+        let step = PlacementStep { epoch: draft.map.epoch, reason, action };
+        if draft.apply(&Command::Take(step)).is_err() {
             return false;
         }
     }
@@ -101,7 +100,7 @@ pub(super) fn would_finish_drain(stats: &CapacityStats, draft: &MapDraft) -> boo
 
 fn bytes_by_node(map: &ShardMap, sizes: &BTreeMap<GroupId, u64>) -> BTreeMap<NodeId, u64> {
     let mut held = BTreeMap::new();
-    for group in non_lane_groups(map) {
+    for group in meta_and_data_groups(map) {
         for &node in &group.members {
             *held.entry(node).or_default() += sizes.get(&group.id).copied().unwrap_or(0);
         }

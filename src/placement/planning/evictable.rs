@@ -1,7 +1,7 @@
-//! Estimates how much data a node can be assigned beyond `maxmemory`, because it may be evicted.
+//! Estimates how much data a node can be assigned beyond `maxmemory`, given that it can evict the excess.
 //!
-//! A `volatile` policy never evicts a key without a TTL. Planning uses one limit per node, whichever groups it gets, so
-//! the limit assumes the groups with the largest share of such keys.
+//! A `volatile` policy never evicts a key without a TTL. A node's limit must hold whichever groups it gets, so the
+//! estimate assumes the worst case: the groups with the largest share of keys without a TTL.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use super::report::NodeState;
 
 /// The groups with unevictable bytes, sorted by descending unevictable share.
 #[derive(Debug)]
-pub(super) struct EvictionEstimate(Vec<GroupBytes>);
+pub(super) struct EvictionEstimate(Vec<GroupBytesByEvictability>);
 
 /// The bytes of one group, by whether the policy may evict them.
 #[derive(Clone, Copy, Debug)]
-struct GroupBytes {
-    unevictable: u64,
-    evictable: u64,
+struct GroupBytesByEvictability {
+    unevictable_bytes: u64,
+    evictable_bytes: u64,
 }
 
 impl EvictionEstimate {
@@ -25,34 +25,34 @@ impl EvictionEstimate {
     pub(super) fn from_reports(states: &[&NodeState]) -> Self {
         let (mut presumed, mut reported) = (BTreeMap::new(), BTreeMap::new());
         for state in states.iter().filter(|it| it.evicts) {
-            let unevictable: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
+            let kept: BTreeMap<GroupId, u64> = state.kept.iter().copied().collect();
             for &(group, bytes) in state.loaded_replicas() {
-                match unevictable.get(&group) {
-                    Some(&unevictable) => reported.insert(
-                        group,
-                        GroupBytes { unevictable, evictable: bytes.saturating_sub(unevictable) },
-                    ),
-                    None => presumed.insert(group, GroupBytes { unevictable: bytes, evictable: 0 }),
-                };
+                let unevictable_bytes = kept.get(&group).copied().unwrap_or(bytes);
+                let evictable_bytes = bytes.saturating_sub(unevictable_bytes);
+                let map = if kept.contains_key(&group) { &mut reported } else { &mut presumed };
+                map.insert(group, GroupBytesByEvictability { unevictable_bytes, evictable_bytes });
             }
         }
         presumed.extend(reported);
-        let mut groups: Vec<GroupBytes> =
-            presumed.into_values().filter(|it| it.unevictable > 0).collect();
-        groups.sort_by_key(|it| (u128::from(it.evictable) << 64) / u128::from(it.unevictable));
+        presumed.retain(|_, it| it.unevictable_bytes > 0);
+        let mut groups: Vec<_> = presumed.into_values().collect();
+        groups.sort_by_key(|it| {
+            (u128::from(it.evictable_bytes) << 64) / u128::from(it.unevictable_bytes)
+        });
         Self(groups)
     }
 
-    /// Returns the minimum evictable bytes on a node with `kept` unevictable bytes; `u64::MAX` if all such data fits.
+    /// Returns the fewest evictable bytes that come with `kept` bytes of unevictable data, since groups hold both.
+    /// Returns `u64::MAX` if `kept` covers all unevictable data.
     pub(super) fn min_evictable_bytes(&self, mut kept: u64) -> u64 {
         let mut sum = 0;
-        for group in &self.0 {
-            if kept < group.unevictable {
+        for &GroupBytesByEvictability { unevictable_bytes, evictable_bytes } in &self.0 {
+            if kept < unevictable_bytes {
                 let part =
-                    u128::from(group.evictable) * u128::from(kept) / u128::from(group.unevictable);
+                    u128::from(evictable_bytes) * u128::from(kept) / u128::from(unevictable_bytes);
                 return sum + u64::try_from(part).expect("a part of the group's bytes");
             }
-            (kept, sum) = (kept - group.unevictable, sum + group.evictable);
+            (kept, sum) = (kept - unevictable_bytes, sum + evictable_bytes);
         }
         u64::MAX
     }

@@ -1,12 +1,12 @@
 //! Derives policy changes from the nodes' command-line flags and zones.
 
-use super::admission::{adjust_command, admit_step};
+use super::admission::{adjust_command, safety_checked_command};
 use super::plan_input::{NodeHealth, PlanInput};
 use super::safety_check::Initiator;
 use crate::{Command, PolicyChange, PolicyOverrides};
 
 /// Returns the changed flags on which all nodes agree, ignoring nodes that are down.
-fn changed_flags(input: &PlanInput<'_>) -> PolicyOverrides {
+fn agreed_policy_flag_changes(input: &PlanInput<'_>) -> PolicyOverrides {
     let mut all = input.health.values().filter_map(|health| match health {
         NodeHealth::Up(_, state) => Some(state.flags.clone()),
         NodeHealth::NotReporting => Some(PolicyOverrides::default()),
@@ -18,9 +18,10 @@ fn changed_flags(input: &PlanInput<'_>) -> PolicyOverrides {
     common.changed_since(&input.policy.flags)
 }
 
-/// Explains why `--replicas` has no effect yet. All nodes must be up, since members are chosen regardless of health.
+/// Returns why a changed `--replicas` flag is not applied yet. One reason is a node that is down, because the change
+/// would place new replicas on it too.
 pub(super) fn wait_reason(input: &PlanInput<'_>) -> Option<String> {
-    let replicas = changed_flags(input).replicas?;
+    let replicas = agreed_policy_flag_changes(input).replicas?;
     let hosts = input.policy.eligible_nodes(input.map);
     let up = hosts.iter().filter(|&&node| input.downtime_s(node).is_none()).count();
     let lanes = input.map.lanes.iter().map(|it| it.id.lane() + 1).max().unwrap_or(1);
@@ -35,13 +36,13 @@ pub(super) fn wait_reason(input: &PlanInput<'_>) -> Option<String> {
     }
     let settings = PolicyOverrides { replicas: Some(replicas), ..PolicyOverrides::default() };
     let command = Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() });
-    let violation = admit_step(input.stats, input.view, command).err()?;
+    let violation = safety_checked_command(input.stats, input.view, command).err()?;
     Some(format!("--replicas {replicas} has no effect, because {violation}"))
 }
 
 /// Returns the command that applies the nodes' changed flags and zones to the policy, if any changed.
-pub(super) fn policy_change(input: &PlanInput<'_>) -> Option<Command> {
-    let mut settings = changed_flags(input);
+pub(super) fn policy_change_from_flags(input: &PlanInput<'_>) -> Option<Command> {
+    let mut settings = agreed_policy_flag_changes(input);
     settings.replicas.take_if(|_| wait_reason(input).is_some());
     let zones = input.health.iter().filter_map(|(&node, health)| {
         let NodeHealth::Up(_, state) = health else { return None };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{CoreId, GroupId, NodeId};
 
 use super::formatting::{join, mebibytes};
-use super::plan_input::{COPY_DEBOUNCE_DELAY, PlanInput, ProposedStep};
+use super::plan_input::{DATA_MOVE_DEBOUNCE_DELAY, PlanInput, ProposedStep};
 use super::split::{GroupSplit, may_move_slots};
 use crate::{Action, GROUPS_MAX, GroupInfo, ShardMap};
 
@@ -18,7 +18,7 @@ const DEFAULT_GROUP_BYTES_MAX: u64 = 8 << 30;
 /// Proposes the next step in splitting the largest splittable group that exceeds the size limit.
 pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep> {
     let (bytes_max, map) = (size_limit(input)?, input.map);
-    // Count only owned slots: splitting a group moves neither its working memory nor slots already migrating away.
+    // Measure a group by the slots that the map gives it. A split cannot move its working memory or departing slots.
     let mut sizes = BTreeMap::<GroupId, u64>::new();
     for (first, last, group) in map.ranges() {
         *sizes.entry(group).or_default() += input.stats.sizes.range_bytes(first..=last);
@@ -30,7 +30,7 @@ pub(super) fn split_largest_group(input: &PlanInput<'_>) -> Option<ProposedStep>
         let (what, action) = split_group(input, info, bytes, bytes_max)?;
         let [size, most] = [bytes, bytes_max].map(mebibytes);
         let reason = format!("{group} holds {size}, and a group is to hold {most}: {what}");
-        Some(ProposedStep { reason, action, delay: COPY_DEBOUNCE_DELAY })
+        Some(ProposedStep { reason, action, debounce_delay: DATA_MOVE_DEBOUNCE_DELAY })
     })
 }
 
@@ -57,13 +57,14 @@ fn split_group(
         return None;
     }
     let loads = bytes_by_core(input, &members);
-    let load = |id| members.iter().map(|&it| loads.get(&home_core(input, id, it))).max();
+    let load = |id| members.iter().map(|&it| loads.get(&core_of_group(input, id, it))).max();
     let idle = split.candidate_groups().filter(|it| {
         !input.slot_counts.contains_key(&it.id)
             && it.members.len() == members.len()
             && input.has_majority(it)
     });
     let place = join(&members);
+    let is_at_limit = map.groups.len() + map.lanes.len() >= GROUPS_MAX;
     match idle.min_by_key(|it| (load(it.id), it.members != members)) {
         Some(&GroupInfo { id: to, members: ref to_members, .. }) if *to_members == members => {
             let what = format!("give {} to {to}", mebibytes(selection.bytes));
@@ -73,7 +74,7 @@ fn split_group(
             format!("put the idle {} on {place}", idle.id),
             Action::Place { groups: vec![(idle.id, members)], lost_nodes: Vec::new() },
         )),
-        None if map.groups.len() + map.lanes.len() >= GROUPS_MAX || map.has_lanes(from) => None,
+        None if is_at_limit || map.is_multi_leader(from) => None,
         None => Some((
             format!("add a group on {place}"),
             Action::AddGroup { members, incarnations: Vec::new() },
@@ -86,14 +87,14 @@ fn bytes_by_core(input: &PlanInput<'_>, nodes: &[NodeId]) -> BTreeMap<(NodeId, C
     let mut loads = BTreeMap::new();
     for group in input.groups().filter(|it| input.slot_counts.contains_key(&it.id)) {
         for &node in group.members.iter().filter(|it| nodes.contains(it)) {
-            *loads.entry(home_core(input, group.id, node)).or_default() +=
-                input.group_footprint(group.id).bytes;
+            *loads.entry(core_of_group(input, group.id, node)).or_default() +=
+                input.group_size(group.id).bytes;
         }
     }
     loads
 }
 
-fn home_core(input: &PlanInput<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
+fn core_of_group(input: &PlanInput<'_>, group: GroupId, node: NodeId) -> (NodeId, CoreId) {
     let cores = input.health[&node].state().map_or(0, |state| state.cores);
-    (node, ShardMap::home_core(group, cores.max(1)))
+    (node, ShardMap::core_of_group(group, cores.max(1)))
 }

@@ -1,6 +1,6 @@
-//! Reports where the groups' actual members differ from the map, and why.
+//! Reports where the groups' actual members differ from the shard map, and why.
 //!
-//! It plans no step: each group's leader follows the map, and admits a member with its current data directory.
+//! It repairs nothing: each group's leader applies the map itself, and admits a member with whichever disk it now has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,12 +13,12 @@ use crate::ShardMap;
 
 /// How a node's actual membership in a group differs from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum MismatchCause {
+enum MemberMismatchCause {
     WrongDataDirectory,
     Down,
     CatchingUp,
     NotMember,
-    StillVotes,
+    StillVoter,
 }
 
 /// Describes the membership differences, with one sentence for each node and cause.
@@ -28,12 +28,13 @@ pub(super) fn describe_mismatches(
 ) -> Vec<String> {
     let states: Vec<_> =
         health.iter().filter_map(|(&node, it)| Some((node, it.state()?))).collect();
-    let mut found = BTreeMap::<(NodeId, MismatchCause), BTreeSet<GroupId>>::new();
+    let mut found = BTreeMap::<(NodeId, MemberMismatchCause), BTreeSet<GroupId>>::new();
     for real in states.iter().flat_map(|(_, state)| &state.deviations) {
         let Some(info) = map.group(real.group) else { continue };
         for &node in info.members.iter().chain(&real.voters) {
             let is_down = matches!(health.get(&node), Some(NodeHealth::Down(_)));
-            if let Some(difference) = MismatchCause::find(real, &info.members, node, is_down) {
+            if let Some(difference) = MemberMismatchCause::find(real, &info.members, node, is_down)
+            {
                 found.entry((node, difference)).or_default().insert(real.group.base());
             }
         }
@@ -59,10 +60,10 @@ fn disk_warning(states: &[(NodeId, &NodeState)], node: NodeId) -> Option<String>
     })
 }
 
-impl MismatchCause {
+impl MemberMismatchCause {
     fn find(real: &MemberMismatch, placed: &[NodeId], node: NodeId, is_down: bool) -> Option<Self> {
         Some(if !placed.contains(&node) {
-            Self::StillVotes
+            Self::StillVoter
         } else if real.uncounted.contains(&node) {
             Self::WrongDataDirectory
         } else if real.voters.contains(&node) {
@@ -78,7 +79,7 @@ impl MismatchCause {
 
     fn describe(self, node: NodeId, groups: &str) -> String {
         let cause = match self {
-            Self::StillVotes => {
+            Self::StillVoter => {
                 return format!("{node} still votes in {groups}, where the map does not name it");
             }
             Self::WrongDataDirectory => &format!(
@@ -103,7 +104,7 @@ mod tests {
     }
 
     /// Describes how group 1's members differ from the map if node 1 reports `state`. `is_down` takes node 3 down.
-    fn mismatches_for(state: &NodeState, is_down: bool) -> Vec<String> {
+    fn describe_member_mismatches(state: &NodeState, is_down: bool) -> Vec<String> {
         let (map, silent) =
             (ShardMap::initial((1..=3).map(node_info).collect(), 1).unwrap(), NodeState::default());
         let third = if is_down { NodeHealth::Down(9) } else { NodeHealth::Up(9, &silent) };
@@ -117,7 +118,8 @@ mod tests {
             let [voters, learners, uncounted] = [voters, learners, uncounted].map(node_ids);
             let deviations =
                 vec![MemberMismatch { group: GroupId(1), voters, learners, uncounted }];
-            mismatches_for(&NodeState { deviations, ..NodeState::default() }, is_down).join("; ")
+            describe_member_mismatches(&NodeState { deviations, ..NodeState::default() }, is_down)
+                .join("; ")
         };
         let lacks = "n3 does not vote in g1, where the map names it";
         assert_eq!(describe(&[1, 2], &[3], &[], false), format!("{lacks}: it is catching up"));

@@ -40,4 +40,4 @@ pub use admission::MasterView;
 pub use formatting::mebibytes;
 pub use report::{BackupTaskState, GroupUsage, MemberMismatch, NodeState, PlanStatus, RangeUsage};
 pub use safety_check::SafetyViolation;
-pub use supervisor::{AdmissionVerdict, OperatorRequest, Supervisor};
+pub use supervisor::{OperatorRequest, OperatorRequestVerdict, Supervisor};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use sunstar_base::{Micros, NodeId};
 
-use super::admission::admit_step;
+use super::admission::safety_checked_command;
 use super::capacity::MemoryUtilization;
 use super::formatting::join;
 use super::plan_input::{NodeHealth, PlanInput, ProposedStep};
 use super::{group_size, load_balance, memory_balance, mismatches, repair, zones};
-use crate::{Command, GroupInfo, META, Step};
+use crate::{Command, GroupInfo, META};
 
 /// How many seconds all nodes must have been up before balancing starts.
 const STABLE_UPTIME_S: u64 = 4;
@@ -17,7 +17,7 @@ const STABLE_UPTIME_S: u64 = 4;
 /// The planner's result: the next automatic map change, the nodes to readmit, and why other changes must wait.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlacementPlan {
-    pub(super) next_step: Option<CheckedStep>,
+    pub(super) next_step: Option<SafetyCheckedStep>,
     /// The nodes to readmit with their new data directories; see [`NodeTasks::readmit`](crate::NodeTasks::readmit).
     pub(super) nodes_to_readmit: Vec<NodeId>,
     /// Descriptions of pending work and of what blocks it; see [`PlanStatus::waits`](super::PlanStatus::waits).
@@ -26,25 +26,25 @@ pub(super) struct PlacementPlan {
 
 /// An automatic shard map change that has passed the memory and fault tolerance checks.
 #[derive(Clone, Debug)]
-pub(super) struct CheckedStep {
+pub(super) struct SafetyCheckedStep {
     pub(super) command: Command,
-    /// How long the step must remain necessary before it is taken; see [`ProposedStep::delay`].
+    /// How long a repair or rebalancing must stay necessary before it starts; see [`ProposedStep::debounce_delay`].
     pub(super) debounce_delay: Micros,
 }
 
 /// A function that proposes an automatic shard map change, and appends the reasons why other changes must wait.
 type ProposeStepFn = fn(&PlanInput<'_>, &mut Vec<String>) -> Option<ProposedStep>;
 
-impl CheckedStep {
+impl SafetyCheckedStep {
     pub(super) fn description(&self) -> Option<String> {
-        let Command::Take(Step { reason, .. }) = self.command.base() else { return None };
-        Some(reason.clone())
+        let Command::Take(step) = self.command.without_amendment() else { return None };
+        Some(step.reason.clone())
     }
 }
 
 impl PlacementPlan {
     pub(super) fn compute(input: &PlanInput<'_>) -> Self {
-        if let Some(doubt) = reason_to_pause(input) {
+        if let Some(doubt) = reason_to_pause_planning(input) {
             let wait_reasons = vec![format!("no step is taken while {doubt}")];
             return Self { wait_reasons, ..Self::default() };
         }
@@ -76,12 +76,12 @@ impl PlacementPlan {
 }
 
 /// Returns why the shard master's view of the cluster may be misleading, in which case no step is taken.
-fn reason_to_pause(input: &PlanInput<'_>) -> Option<String> {
+fn reason_to_pause_planning(input: &PlanInput<'_>) -> Option<String> {
     let expected = input.health.iter().filter(|(node, _)| !input.policy.lost.contains(node));
     let down = expected.clone().filter(|(_, health)| matches!(health, NodeHealth::Down(_))).count();
     let states = input.health.values().copied().filter_map(NodeHealth::state);
     let programs: BTreeSet<_> = states.map(|state| &state.program).collect();
-    if input.view.master.pending_recovery().is_some() {
+    if input.view.master.unreconciled_lost_groups().is_some() {
         Some("the groups are being reconciled".to_owned())
     } else if 2 * down >= expected.count() {
         Some("half of the nodes are down".to_owned())
@@ -95,9 +95,9 @@ fn validate_proposal(
     input: &PlanInput<'_>,
     step: &ProposedStep,
     waits: &mut Vec<String>,
-) -> Option<CheckedStep> {
-    match admit_step(input.stats, input.view, step.to_command(input.map)) {
-        Ok(command) => Some(CheckedStep { command, debounce_delay: step.delay }),
+) -> Option<SafetyCheckedStep> {
+    match safety_checked_command(input.stats, input.view, step.to_command(input.map)) {
+        Ok(command) => Some(SafetyCheckedStep { command, debounce_delay: step.debounce_delay }),
         Err(violation) => {
             waits.push(format!("{}; but {violation}", step.reason));
             None
@@ -111,7 +111,7 @@ fn propose_balancing(
     input: &PlanInput<'_>,
     is_whole: bool,
     waits: &mut Vec<String>,
-) -> Option<CheckedStep> {
+) -> Option<SafetyCheckedStep> {
     let balances = input.policy.balances;
     // A nearly full node will soon reject writes, so balancing is urgent and waits only for accurate size reports.
     let is_urgent = input.fullest_node()?.0 > MemoryUtilization::CRITICAL;
@@ -128,11 +128,12 @@ fn propose_balancing(
     let steady_s = if is_urgent { 0 } else { STABLE_UPTIME_S };
     let is_steady =
         |node: &NodeId| matches!(input.health[node], NodeHealth::Up(up_s, _) if up_s >= steady_s);
-    let unsteady: Vec<_> = input.candidates().into_iter().filter(|node| !is_steady(node)).collect();
+    let unsteady: Vec<_> =
+        input.available_nodes().into_iter().filter(|node| !is_steady(node)).collect();
     let is_settled = |group: &&GroupInfo| {
         let is_current =
             input.group_usage.get(&group.id).is_some_and(|it| it.epoch == input.map.epoch);
-        input.view.converged_groups.contains(&group.id) && (is_current || group.id == META)
+        input.view.groups_matching_map.contains(&group.id) && (is_current || group.id == META)
             || is_idle(group) && is_degraded(group)
             || is_urgent && !input.slot_counts.contains_key(&group.id)
     };
@@ -146,7 +147,8 @@ fn propose_balancing(
         memory_balance::balance_memory(input).or_else(|| group_size::split_largest_group(input))
     {
         let all = memory_balance::merge_balance_steps(input, &step);
-        let all = all.map(|command| CheckedStep { command, debounce_delay: step.delay });
+        let all =
+            all.map(|command| SafetyCheckedStep { command, debounce_delay: step.debounce_delay });
         return all.or_else(|| validate_proposal(input, &step, waits));
     } else if balances && is_whole {
         return validate_proposal(input, &load_balance::balance_load(input)?, waits);

@@ -8,19 +8,22 @@ use super::admission::MasterView;
 use super::capacity::{CapacityStats, MemoryUtilization};
 use super::formatting::{join, join_truncated};
 use super::report::{GroupUsage, NodeState};
-use super::safety_check::non_lane_groups;
+use super::safety_check::meta_and_data_groups;
 use super::split::with_member_replaced;
 use crate::draft::MapDraft;
-use crate::{Action, Change, Command, GroupInfo, META, Policy, Reason, ShardMap, Step};
+use crate::{
+    Action, Change, ChangeReason, Command, GroupInfo, META, PlacementStep, Policy, ShardMap,
+};
 
-/// The cap in seconds on the cooldown before an automatic step may be reversed (twice the node replacement delay).
+/// The longest wait, in seconds, before the planner may undo its own change. Below this cap, the wait is twice the
+/// delay after which a dead node is replaced.
 const UNDO_COOLDOWN_MAX_S: u64 = 600;
 
 /// The size from which a group counts as large. Only one large group is copied to a node at a time.
 const LARGE_GROUP_BYTES: u64 = 4 << 20;
 
 /// How long a step that copies data must remain necessary before it is taken: three report intervals.
-pub(super) const COPY_DEBOUNCE_DELAY: Micros = Micros::from_secs(6);
+pub(super) const DATA_MOVE_DEBOUNCE_DELAY: Micros = Micros::from_secs(6);
 
 /// A node's health, as the shard master's leader sees it.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +63,7 @@ pub(super) struct ProposedStep {
     pub(super) reason: String,
     pub(super) action: Action,
     /// How long the proposed map change must stay necessary before it is made, so that brief states cause no copying.
-    pub(super) delay: Micros,
+    pub(super) debounce_delay: Micros,
 }
 
 impl<'a> NodeHealth<'a> {
@@ -74,31 +77,31 @@ impl ProposedStep {
     /// Returns the command that logs this step, which was planned on `map`.
     pub(super) fn to_command(&self, map: &ShardMap) -> Command {
         let Self { reason, action, .. } = self.clone();
-        Command::Take(Step { epoch: map.epoch, reason, action })
+        Command::Take(PlacementStep { epoch: map.epoch, reason, action })
     }
 }
 
-/// The size of a group, or a node's total. Ties in bytes, as in a new cluster, are broken by slots, then replicas.
+/// The size of a group, or of all replicas on a node. Ordered by bytes, then slots, then replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct DataFootprint {
+pub(super) struct GroupOrNodeSize {
     pub(super) bytes: u64,
-    slots: u64,
-    replicas: u64,
+    slot_count: u64,
+    replica_count: u64,
 }
 
 /// The replica moves of one automatic step, and the resulting amount of data on each node.
 pub(super) struct MoveBatch<'a> {
     plan_input: &'a PlanInput<'a>,
-    node_footprints: BTreeMap<NodeId, DataFootprint>,
+    sizes_by_node: BTreeMap<NodeId, GroupOrNodeSize>,
     /// Nodes that are receiving a large group.
-    large_copy_targets: BTreeSet<NodeId>,
+    nodes_receiving_large_group: BTreeSet<NodeId>,
     changed_groups: BTreeSet<GroupId>,
-    pub(super) groups: Vec<(GroupId, Vec<NodeId>)>,
+    pub(super) members_by_group: Vec<(GroupId, Vec<NodeId>)>,
 }
 
 impl<'a> PlanInput<'a> {
     /// Returns a copy of this planner input that uses the proposed shard map and policy in `draft`.
-    pub(super) fn with_draft<'b>(&self, draft: &'b MapDraft) -> PlanInput<'b>
+    pub(super) fn with_proposed_map<'b>(&self, draft: &'b MapDraft) -> PlanInput<'b>
     where
         'a: 'b,
     {
@@ -115,9 +118,9 @@ impl<'a> PlanInput<'a> {
         }
     }
 
-    /// Returns the meta group and the data groups, without the extra lanes of multi-leader groups.
+    /// Returns the shard master's group and the data groups, without the extra Raft logs of multi-leader groups.
     pub(super) fn groups(&self) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
-        non_lane_groups(self.map)
+        meta_and_data_groups(self.map)
     }
 
     /// Whether no slot is migrating, so that each slot's size is counted in exactly one group.
@@ -140,23 +143,23 @@ impl<'a> PlanInput<'a> {
         self.groups().any(|group| group.members.contains(&node))
     }
 
-    pub(super) fn candidates(&self) -> Vec<NodeId> {
+    pub(super) fn available_nodes(&self) -> Vec<NodeId> {
         self.stats.available_nodes(self.map, self.policy)
     }
 
-    pub(super) fn group_footprint(&self, group: GroupId) -> DataFootprint {
-        DataFootprint {
+    pub(super) fn group_size(&self, group: GroupId) -> GroupOrNodeSize {
+        GroupOrNodeSize {
             bytes: self.group_bytes.get(&group).copied().unwrap_or(0),
-            slots: self.slot_counts.get(&group).copied().unwrap_or(0).into(),
-            replicas: (group != META).into(),
+            slot_count: self.slot_counts.get(&group).copied().unwrap_or(0).into(),
+            replica_count: (group != META).into(),
         }
     }
 
-    pub(super) fn node_footprints(&self) -> BTreeMap<NodeId, DataFootprint> {
+    pub(super) fn sizes_by_node(&self) -> BTreeMap<NodeId, GroupOrNodeSize> {
         let mut held: BTreeMap<_, _> =
-            self.health.keys().map(|&it| (it, DataFootprint::default())).collect();
+            self.health.keys().map(|&it| (it, GroupOrNodeSize::default())).collect();
         for group in self.groups() {
-            let footprint = self.group_footprint(group.id);
+            let footprint = self.group_size(group.id);
             for node in &group.members {
                 held.entry(*node).or_default().add(footprint);
             }
@@ -166,8 +169,8 @@ impl<'a> PlanInput<'a> {
 
     /// Returns the node with the highest memory utilization among those that may receive a replica.
     pub(super) fn fullest_node(&self) -> Option<(MemoryUtilization, NodeId)> {
-        let held = self.node_footprints();
-        let nodes = self.candidates().into_iter();
+        let held = self.sizes_by_node();
+        let nodes = self.available_nodes().into_iter();
         nodes.map(|node| (self.stats.utilization(node, held[&node].bytes), node)).max()
     }
 
@@ -181,74 +184,73 @@ impl<'a> PlanInput<'a> {
 
     /// Returns the automatic shard map changes that are too recent to reverse, newest first. They come from the map's
     /// history, so they survive leader changes.
-    pub(super) fn recent_steps(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
+    pub(super) fn recent_automatic_steps(&self) -> impl Iterator<Item = &'a Change> + use<'a> {
         let since = WallTime(self.now.0.saturating_sub(1_000_000 * self.undo_cooldown_s()));
-        let changes = self.view.master.history().rev().take_while(move |change| change.at > since);
-        changes.filter(|change| matches!(change.reason, Reason::Step(_)))
+        let changes =
+            self.view.master.map_history().rev().take_while(move |change| change.at > since);
+        changes.filter(|change| matches!(change.reason, ChangeReason::Step(_)))
     }
 
-    /// Returns the members and leader that `group` had before each recent automatic step.
-    pub(super) fn past_placements(
+    /// Returns the members and leader that `group` had before each recent automatic change of the shard map.
+    pub(super) fn recent_group_placements(
         &self,
         group: GroupId,
     ) -> impl Iterator<Item = &'a GroupInfo> + use<'a> {
-        let former = self
-            .recent_steps()
-            .flat_map(|change| change.group_diff.old_items.iter().chain(&change.old_meta_group));
+        let recent = self.recent_automatic_steps();
+        let former = recent.flat_map(|it| it.group_diff.old_items.iter().chain(&it.old_meta_group));
         former.filter(move |info| info.id == group)
     }
 
     /// Returns the slot ranges that recently left `group`, and so must not move back yet.
     pub(super) fn recently_moved_from(&self, group: Option<GroupId>) -> Vec<(u16, u16)> {
-        let ranges = self.recent_steps().flat_map(|change| &change.moved_ranges);
+        let ranges = self.recent_automatic_steps().flat_map(|change| &change.moved_ranges);
         ranges.filter(|range| Some(range.2) == group).map(|range| (range.0, range.1)).collect()
     }
 }
 
-impl DataFootprint {
+impl GroupOrNodeSize {
     const fn add(&mut self, other: Self) {
         self.bytes += other.bytes;
-        self.slots += other.slots;
-        self.replicas += other.replicas;
+        self.slot_count += other.slot_count;
+        self.replica_count += other.replica_count;
     }
 
     const fn remove(&mut self, other: Self) {
         self.bytes -= other.bytes;
-        self.slots -= other.slots;
-        self.replicas -= other.replicas;
+        self.slot_count -= other.slot_count;
+        self.replica_count -= other.replica_count;
     }
 }
 
 impl<'a> MoveBatch<'a> {
     pub(super) fn new(input: &'a PlanInput<'a>) -> Self {
         let is_copied = |group: &&GroupInfo| {
-            !input.view.converged_groups.contains(&group.id)
-                && input.group_footprint(group.id).bytes >= LARGE_GROUP_BYTES
+            !input.view.groups_matching_map.contains(&group.id)
+                && input.group_size(group.id).bytes >= LARGE_GROUP_BYTES
                 && group.members.iter().all(|&node| input.downtime_s(node).is_none())
         };
         let busy = input.groups().filter(is_copied).flat_map(|it| &it.members).copied();
         Self {
             plan_input: input,
-            node_footprints: input.node_footprints(),
-            large_copy_targets: busy.collect(),
+            sizes_by_node: input.sizes_by_node(),
+            nodes_receiving_large_group: busy.collect(),
             changed_groups: BTreeSet::new(),
-            groups: Vec::new(),
+            members_by_group: Vec::new(),
         }
     }
 
-    /// Ranks how full `node` would be with `group` added. For a group without slots, only the replica count matters.
+    /// Returns a sort key for how full `node` would be with `group`: just its replica count if `group` has no slots.
     pub(super) fn fullness(
         &self,
         node: NodeId,
-        group: DataFootprint,
+        group: GroupOrNodeSize,
     ) -> (MemoryUtilization, u64, u64) {
-        let DataFootprint { bytes, slots, replicas } = self.node_footprints[&node];
+        let GroupOrNodeSize { bytes, slot_count, replica_count } = self.sizes_by_node[&node];
         let share = self.plan_input.stats.utilization(node, bytes + group.bytes);
-        if group.slots == 0 {
-            (MemoryUtilization(0), 0, replicas)
-        } else {
-            (share, slots, replicas)
+        if group.slot_count == 0 {
+            return (MemoryUtilization(0), 0, replica_count);
         }
+        (share, slot_count, replica_count)
     }
 
     /// Picks the node in `targets` with enough memory and the fewest group members in its zone, then the emptiest.
@@ -259,10 +261,10 @@ impl<'a> MoveBatch<'a> {
         from: NodeId,
         targets: &[NodeId],
     ) -> Option<NodeId> {
-        let (input, footprint) = (self.plan_input, self.plan_input.group_footprint(group));
+        let (input, footprint) = (self.plan_input, self.plan_input.group_size(group));
         let has_room = |node: &NodeId| {
             footprint.bytes == 0
-                || input.stats.fits(*node, self.node_footprints[node].bytes + footprint.bytes)
+                || input.stats.fits(*node, self.sizes_by_node[node].bytes + footprint.bytes)
         };
         let free = targets.iter().copied().filter(|node| !members.contains(node)).filter(has_room);
         free.min_by_key(|&to| {
@@ -278,19 +280,19 @@ impl<'a> MoveBatch<'a> {
         from: NodeId,
         to: NodeId,
     ) -> bool {
-        let footprint = self.plan_input.group_footprint(group);
-        if footprint.bytes >= LARGE_GROUP_BYTES && !self.large_copy_targets.insert(to) {
+        let footprint = self.plan_input.group_size(group);
+        if footprint.bytes >= LARGE_GROUP_BYTES && !self.nodes_receiving_large_group.insert(to) {
             return false;
         }
         if members.contains(&from) {
-            self.node_footprints.entry(from).or_default().remove(footprint);
+            self.sizes_by_node.entry(from).or_default().remove(footprint);
         }
-        self.node_footprints.entry(to).or_default().add(footprint);
+        self.sizes_by_node.entry(to).or_default().add(footprint);
         *members = with_member_replaced(members, from, to);
         if !self.changed_groups.insert(group) {
-            self.groups.retain(|(known, _)| *known != group);
+            self.members_by_group.retain(|(known, _)| *known != group);
         }
-        self.groups.push((group, members.clone()));
+        self.members_by_group.push((group, members.clone()));
         true
     }
 
@@ -300,6 +302,6 @@ impl<'a> MoveBatch<'a> {
             let old = self.plan_input.map.group(*group).map_or(&[][..], |it| &it.members);
             format!("{group} on {}", join(members.iter().filter(|it| !old.contains(it))))
         };
-        join_truncated(self.groups.iter().map(place), ", ")
+        join_truncated(self.members_by_group.iter().map(place), ", ")
     }
 }

@@ -9,18 +9,18 @@ use sunstar_base::{GroupId, Micros, NodeId};
 
 use super::evacuation::{self, EvacuationPlanner};
 use super::formatting::join;
-use super::plan_input::{COPY_DEBOUNCE_DELAY, MoveBatch, NodeHealth, PlanInput, ProposedStep};
-use crate::{Action, GroupInfo, Reason, format_duration};
+use super::plan_input::{DATA_MOVE_DEBOUNCE_DELAY, MoveBatch, NodeHealth, PlanInput, ProposedStep};
+use crate::{Action, ChangeReason, GroupInfo, format_duration};
 
 /// Node failures within this many seconds of each other are assumed to have the same cause.
-pub(super) const CORRELATED_FAILURE_S: u64 = 4;
+pub(super) const CORRELATED_FAILURE_WINDOW_S: u64 = 4;
 
-/// The factor by which replacement is delayed for nodes that failed together: to an hour, by default.
-const CORRELATED_WAIT_FACTOR: u64 = 12;
+/// How many times longer to wait before replacing nodes that failed at the same time. By default that is an hour.
+const CORRELATED_DELAY_FACTOR: u64 = 12;
 
-/// The longest that the shard master watches a node's health, in seconds, before it uses a returned node again or,
-/// after a leader change, replaces a node that has been down too long.
-const HEALTH_OBSERVATION_MAX_S: u64 = 60;
+/// The cap, in seconds, on how long the shard master observes a node before it acts: before it reuses a node that came
+/// back or, after a leader change, replaces one that has been down too long.
+const NODE_PROBATION_MAX_S: u64 = 60;
 
 /// The dummy ID passed as the member to replace when a replica is added without removing another.
 const NO_NODE: NodeId = NodeId(0);
@@ -28,7 +28,7 @@ const NO_NODE: NodeId = NodeId(0);
 /// The status text for a group whose replica cannot be rebuilt until the group elects a leader.
 const NO_LEADER_REASON: &str = "it has no leader";
 
-/// The reason given for a blocked repair if the shard master will replace the whole group.
+/// The message that explains why a group without a majority is not repaired: a new group will replace it.
 const NO_MAJORITY_REASON: &str =
     "it has no majority and owns no slots, so a new group takes its place once it holds none";
 
@@ -62,16 +62,17 @@ struct RebuildPlan<'a> {
     /// Whether at least one replica can be rebuilt on another node, now or after the copies in progress finish.
     can_rebuild: bool,
     /// The next map change, with its reason, that splits up a replica too large for any single node.
-    group_split_step: Option<(String, Action)>,
+    oversized_group_split: Option<(String, Action)>,
     /// The groups that cannot be rebuilt, by reason.
     blocked_groups: BTreeMap<&'static str, BTreeSet<GroupId>>,
 }
 
 impl<'a> RebuildPlan<'a> {
     fn new(input: &'a PlanInput<'a>, gone: &[NodeId]) -> Self {
-        let (targets, replica_moves) = (input.candidates(), MoveBatch::new(input));
-        let (group_split_step, blocked_groups) = (None, BTreeMap::new());
-        let mut all = Self { replica_moves, can_rebuild: false, group_split_step, blocked_groups };
+        let (targets, replica_moves) = (input.available_nodes(), MoveBatch::new(input));
+        let (oversized_group_split, blocked_groups) = (None, BTreeMap::new());
+        let mut all =
+            Self { replica_moves, can_rebuild: false, oversized_group_split, blocked_groups };
         let evacuation = LazyCell::new(|| evacuation_planner(input));
         let slots_rest = LazyCell::new(|| input.no_slot_is_migrating());
         for group in input.groups() {
@@ -87,7 +88,7 @@ impl<'a> RebuildPlan<'a> {
                     all.replica_moves.pick_target_node(group.id, &members, from, &targets)
                 {
                     all.can_rebuild = true;
-                    // A report from the group's leader shows that the group can change members, and gives its size.
+                    // Require a usage report: it proves that the group has a leader to change members, and gives its size.
                     if input.group_usage.contains_key(&group.id) {
                         all.replica_moves.try_replace_member(group.id, &mut members, from, to);
                         continue;
@@ -95,8 +96,8 @@ impl<'a> RebuildPlan<'a> {
                     NO_LEADER_REASON
                 } else if let Some(step) = evacuation.next_step(group, from) {
                     all.can_rebuild = true;
-                    all.group_split_step =
-                        all.group_split_step.or(Some(step).filter(|_| *slots_rest));
+                    all.oversized_group_split =
+                        all.oversized_group_split.or(Some(step).filter(|_| *slots_rest));
                     continue;
                 } else {
                     "no other node has room for a replica; let one join"
@@ -107,7 +108,7 @@ impl<'a> RebuildPlan<'a> {
         all
     }
 
-    /// Returns the status text `when`, such as `is replaced in 3 min`, noting any groups that cannot be rebuilt.
+    /// Returns a down node's status: `when` (such as `is replaced in 3 min`), plus any groups that cannot be rebuilt.
     fn status_text(mut self, when: &str) -> String {
         self.blocked_groups.remove(NO_LEADER_REASON);
         let causes =
@@ -129,23 +130,23 @@ pub(super) fn propose_repair(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {
-    let gone = overdue_nodes(input, waits);
-    let RebuildPlan { replica_moves, group_split_step, blocked_groups, .. } =
+    let gone = nodes_due_for_replacement(input, waits);
+    let RebuildPlan { replica_moves, oversized_group_split, blocked_groups, .. } =
         RebuildPlan::new(input, &gone);
     for (cause, groups) in &blocked_groups {
         waits.push(format!("no repair of {}: {cause}", join(groups)));
     }
-    let is_all = blocked_groups.is_empty() && group_split_step.is_none();
-    if let Some((what, action)) = group_split_step.filter(|_| replica_moves.groups.is_empty()) {
+    let is_all = blocked_groups.is_empty() && oversized_group_split.is_none();
+    let has_any = !replica_moves.members_by_group.is_empty();
+    if !has_any && let Some((what, action)) = oversized_group_split {
         let reason = format!("{} stayed down, and no node has room for all: {what}", join(&gone));
-        return Some(ProposedStep { reason, action, delay: Micros(0) });
+        return Some(ProposedStep { reason, action, debounce_delay: Micros(0) });
     }
     let reason = format!("{} stayed down: rebuild {}", join(&gone), replica_moves.describe());
     let suffice = enough_nodes_remain(input, &gone);
     let lost_nodes = gone.into_iter().filter(|_| suffice && is_all).collect();
-    let has_any = !replica_moves.groups.is_empty();
-    let action = Action::Place { groups: replica_moves.groups, lost_nodes };
-    has_any.then_some(ProposedStep { reason, action, delay: Micros(0) })
+    let action = Action::Place { groups: replica_moves.members_by_group, lost_nodes };
+    has_any.then_some(ProposedStep { reason, action, debounce_delay: Micros(0) })
 }
 
 /// Marks nodes as replaced if they stay down and hold no replica, for example after their groups were removed.
@@ -161,7 +162,7 @@ pub(super) fn mark_lost_nodes(input: &PlanInput<'_>, _: &mut Vec<String>) -> Opt
     (!lost_nodes.is_empty() && enough_nodes_remain(input, &lost_nodes)).then(|| ProposedStep {
         reason: format!("{} stayed down, with no replica left to rebuild", join(&lost_nodes)),
         action: Action::Place { groups: Vec::new(), lost_nodes },
-        delay: Micros(0),
+        debounce_delay: Micros(0),
     })
 }
 
@@ -173,14 +174,14 @@ fn enough_nodes_remain(input: &PlanInput<'_>, gone: &[NodeId]) -> bool {
 }
 
 /// Returns the nodes with replicas that have been down long enough to be replaced.
-fn overdue_nodes(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
+fn nodes_due_for_replacement(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> {
     let (policy, after_s) = (input.policy, u64::from(input.policy.replace_after_s));
     let down = input.health.keys().filter_map(|&node| Some((node, input.downtime_s(node)?)));
     let down: Vec<_> = down.filter(|&(node, _)| input.has_replicas(node)).collect();
     let mut nodes = Vec::new();
     for &(node, down_s) in &down {
         let is_correlated = |it: &&(NodeId, u64)| {
-            it.1.abs_diff(down_s) <= CORRELATED_FAILURE_S
+            it.1.abs_diff(down_s) <= CORRELATED_FAILURE_WINDOW_S
                 && !policy.away.contains(&it.0)
                 && !input.rejected_nodes.contains(&it.0)
         };
@@ -188,12 +189,12 @@ fn overdue_nodes(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Vec<NodeId> 
         // Wait longer before replacing a node that came back with a new disk: readmitting it copies no more data, and
         // keeps the replicas on the same nodes.
         let is_refused = input.rejected_nodes.contains(&node);
-        let factor =
-            if together.len() > 1 { CORRELATED_WAIT_FACTOR } else { 1 + 2 * u64::from(is_refused) };
+        let lone_factor = if is_refused { 3 } else { 1 };
+        let factor = if together.len() > 1 { CORRELATED_DELAY_FACTOR } else { lone_factor };
         let left_s = (after_s * factor + 4 * u64::from(is_refused)).saturating_sub(down_s);
         // A new leader delays node replacement, since it may not know that nodes are returning from a shared outage.
         let left_s = left_s
-            .max(after_s.min(HEALTH_OBSERVATION_MAX_S).saturating_sub(input.since_first_report_s));
+            .max(after_s.min(NODE_PROBATION_MAX_S).saturating_sub(input.since_first_report_s));
         let note = if after_s == 0 {
             format!("{node} is down, and replacing is off: `sunstar ctl policy --replace-after 5m`")
         } else if policy.away.contains(&node) {
@@ -237,7 +238,7 @@ pub(super) fn continue_drain(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {
-    let left = evacuation::to_drain(input.stats, input.map);
+    let left = evacuation::replicas_on_draining_nodes(input.stats, input.map);
     if !left.is_empty() && !input.no_slot_is_migrating() {
         waits.push(format!("the drain of {} waits for slots that move", left[0].1));
         return None;
@@ -252,18 +253,19 @@ pub(super) fn continue_drain(
             return None;
         };
         let reason = format!("{from} is drained: {what}");
-        Some(ProposedStep { reason, action, delay: Micros(0) })
+        Some(ProposedStep { reason, action, debounce_delay: Micros(0) })
     })
 }
 
 /// Adds the replicas that were left out because all candidate nodes were full or under maintenance.
 pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Option<ProposedStep> {
-    let (policy, targets) = (input.policy, input.candidates());
+    let (policy, targets) = (input.policy, input.available_nodes());
     let (mut batch, mut unplaced) = (MoveBatch::new(input), Vec::new());
     let is_short = |group: &&GroupInfo| {
         group.members.len() < policy.replicas.into()
             && targets.iter().any(|node| !group.members.contains(node))
-            && (!policy.skips_balancing(group.id) || is_left_by_recovery(input, group.id))
+            && (!policy.is_balancing_exempt(group.id)
+                || is_quorum_recovery_leftover(input, group.id))
             && input.group_usage.contains_key(&group.id)
     };
     for group in input.groups().filter(is_short) {
@@ -279,26 +281,26 @@ pub(super) fn add_replicas(input: &PlanInput<'_>, waits: &mut Vec<String>) -> Op
             "{groups} cannot get {wanted} replicas: no other node has room; let one join"
         ));
     }
-    // With automatic repair off, do not re-add a missing member: an operator may have removed it without a record.
-    batch.groups.retain(|it| policy.replace_after_s > 0 || is_left_by_recovery(input, it.0));
+    // With automatic repair off, do not restore missing replicas: an operator may have removed them on purpose.
+    let may_restore = |id| policy.replace_after_s > 0 || is_quorum_recovery_leftover(input, id);
+    batch.members_by_group.retain(|it| may_restore(it.0));
     let reason = format!("replicas are missing: put {}", batch.describe());
-    let has_any = !batch.groups.is_empty();
-    let is_free = batch.groups.iter().all(|it| is_left_by_recovery(input, it.0));
-    let delay = if is_free { Micros(0) } else { COPY_DEBOUNCE_DELAY };
-    let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
-    has_any.then_some(ProposedStep { reason, action, delay })
+    let has_any = !batch.members_by_group.is_empty();
+    let is_free = batch.members_by_group.iter().all(|it| is_quorum_recovery_leftover(input, it.0));
+    let debounce_delay = if is_free { Micros(0) } else { DATA_MOVE_DEBOUNCE_DELAY };
+    let action = Action::Place { groups: batch.members_by_group, lost_nodes: Vec::new() };
+    has_any.then_some(ProposedStep { reason, action, debounce_delay })
 }
 
-/// Whether a group without slots got its members from `recover-quorum`. The history records that like a manual change,
-/// but without an author.
-fn is_left_by_recovery(input: &PlanInput<'_>, group: GroupId) -> bool {
-    let history = || input.view.master.history();
+/// Whether `group` owns no slots and had its members last set by `recover-quorum`. In the shard map's history, that
+/// appears as a membership change without an author.
+fn is_quorum_recovery_leftover(input: &PlanInput<'_>, group: GroupId) -> bool {
+    let history = || input.view.master.map_history();
+    let last_change = || history().rfind(|it| it.reason == ChangeReason::SetMembers(group));
     !input.slot_counts.contains_key(&group)
         && !input.policy.pinned.contains(&group)
-        && history().any(|it| matches!(it.reason, Reason::Recover(_)))
-        && history()
-            .rfind(|it| it.reason == Reason::SetMembers(group))
-            .is_some_and(|it| it.author.is_none())
+        && history().any(|it| matches!(it.reason, ChangeReason::Recover(_)))
+        && last_change().is_some_and(|it| it.author.is_none())
 }
 
 /// Gives a replaced node replicas again once it has stayed up long enough.
@@ -306,11 +308,11 @@ pub(super) fn reinstate_node(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {
-    let probation_s = (input.undo_cooldown_s() / 2).min(HEALTH_OBSERVATION_MAX_S);
+    let probation_s = (input.undo_cooldown_s() / 2).min(NODE_PROBATION_MAX_S);
     input.policy.lost.iter().find_map(|&node| {
         let NodeHealth::Up(up_s, _) = *input.health.get(&node)? else { return None };
         let has_left = |group: &GroupInfo| {
-            input.past_placements(group.id).any(|former| former.members.contains(&node))
+            input.recent_group_placements(group.id).any(|former| former.members.contains(&node))
         };
         if up_s < probation_s || input.groups().any(has_left) {
             let hold = format_duration(input.undo_cooldown_s());
@@ -318,6 +320,10 @@ pub(super) fn reinstate_node(
             return None;
         }
         let reason = format!("{node} has returned: give it its share");
-        Some(ProposedStep { reason, action: Action::ReinstateNode(node), delay: Micros(0) })
+        Some(ProposedStep {
+            reason,
+            action: Action::ReinstateNode(node),
+            debounce_delay: Micros(0),
+        })
     })
 }

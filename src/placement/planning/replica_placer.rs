@@ -1,7 +1,7 @@
-//! Uses data sizes and node health to improve group memberships that were chosen by replica counts alone.
+//! Improves a replica placement that only balanced replica counts, by considering data sizes and node health.
 //!
-//! Each newly assigned replica is placed again. The chosen node keeps it unless another is better, so a healthy cluster
-//! with spare memory keeps the count-based result.
+//! Each newly assigned replica stays on its proposed node unless another node is better. So in a healthy cluster with
+//! spare memory, nothing changes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use sunstar_base::{GroupId, NodeId};
 
 use super::capacity::{CapacityStats, MemoryUtilization};
-use super::safety_check::{group_members, non_lane_groups};
+use super::safety_check::{group_members, meta_and_data_groups};
 use crate::draft::MapDraft;
 use crate::{GroupInfo, Master, Policy, ShardMap};
 
@@ -23,7 +23,7 @@ struct GroupToPlace<'a> {
     /// The group's size before and after the command.
     bytes: (u64, u64),
     /// Whether the command gives the group its first slots. If so, even its current members may lack memory for them.
-    gets_first_slots: bool,
+    is_gaining_its_first_slots: bool,
     /// Whether the cluster keeps its slots in few groups, so that this group's data should stay on its current nodes.
     keeps_slots_together: bool,
 }
@@ -33,23 +33,23 @@ struct ReplicaPlacer<'a> {
     stats: &'a CapacityStats,
     policy: &'a Policy,
     /// The bytes that stay on each node after the command.
-    kept_bytes: BTreeMap<NodeId, u64>,
+    retained_bytes_by_node: BTreeMap<NodeId, u64>,
     /// The bytes of replicas that may leave each node. They occupy memory until the new replicas are copied.
-    leaving_bytes: BTreeMap<NodeId, u64>,
-    /// Per node, the part of `kept_bytes` that it already stores in replicas that were awaiting deletion.
-    reused_bytes: BTreeMap<NodeId, u64>,
+    outgoing_replica_bytes: BTreeMap<NodeId, u64>,
+    /// Per node, the part of `retained_bytes_by_node` that is already there, in replicas that were due for deletion but now stay.
+    already_stored_bytes_by_node: BTreeMap<NodeId, u64>,
 }
 
-/// Options that let size-aware placement deviate further from the members that a command chose by count.
+/// Options that allow more changes when a placement based on replica counts alone is corrected for data sizes.
 #[derive(Clone, Copy)]
 pub(super) struct PlacementOptions {
     /// Whether an empty group may be moved to other nodes when it receives its first slots.
     pub(super) moves_empty_groups: bool,
-    /// Whether a draining node may keep a replica that fits on no other node, until `evacuation` splits it.
-    pub(super) may_defer_drain: bool,
+    /// Whether a replica that is too large for any other node may stay on a draining node until its group is split.
+    pub(super) may_stay_on_draining_node: bool,
 }
 
-/// Returns a copy of the draft map `plain`, with the groups' members chosen by data size and node health.
+/// Returns a copy of the proposed shard map `plain`, with replicas reassigned by data size and node health.
 pub(super) fn improve_placement(
     stats: &CapacityStats,
     master: &Master,
@@ -59,25 +59,29 @@ pub(super) fn improve_placement(
     let (before, hosts) = (master.latest(), plain.policy.eligible_nodes(&plain.map));
     let [old, new] = [before, &plain.map].map(|map| stats.sizes.by_group(map));
     let [former_owners, owners] = [before, &plain.map].map(ShardMap::slot_counts);
-    let (kept_bytes, leaving_bytes, reused_bytes) = Default::default();
-    let mut placer =
-        ReplicaPlacer { stats, policy: &plain.policy, kept_bytes, leaving_bytes, reused_bytes };
+    let mut placer = ReplicaPlacer {
+        stats,
+        policy: &plain.policy,
+        retained_bytes_by_node: BTreeMap::new(),
+        outgoing_replica_bytes: BTreeMap::new(),
+        already_stored_bytes_by_node: BTreeMap::new(),
+    };
     let mut vacancies = Vec::new();
-    for group in non_lane_groups(&plain.map) {
+    for group in meta_and_data_groups(&plain.map) {
         let bytes = |all: &BTreeMap<GroupId, u64>| all.get(&group.id).copied().unwrap_or(0);
-        let is_free = options.moves_empty_groups && !plain.policy.skips_balancing(group.id);
+        let is_free = options.moves_empty_groups && !plain.policy.is_balancing_exempt(group.id);
         let (owns, old_members) = (owners.contains_key(&group.id), group_members(before, group.id));
         let mut pending = GroupToPlace {
             proposed_entry: group,
             old_members,
             members: Vec::new(),
             bytes: (bytes(&old), bytes(&new)),
-            gets_first_slots: is_free && owns && !former_owners.contains_key(&group.id),
+            is_gaining_its_first_slots: is_free && owns && !former_owners.contains_key(&group.id),
             keeps_slots_together: owns && plain.map.layout.keeps_slots_together(),
         };
         for &node in old_members {
-            *placer.leaving_bytes.entry(node).or_default() += pending.bytes.0;
-            if group.members.contains(&node) && !pending.gets_first_slots {
+            *placer.outgoing_replica_bytes.entry(node).or_default() += pending.bytes.0;
+            if group.members.contains(&node) && !pending.is_gaining_its_first_slots {
                 placer.assign_replica(&mut pending, node);
             }
         }
@@ -90,7 +94,7 @@ pub(super) fn improve_placement(
     for mut pending in vacancies {
         let may_lack = !pending.old_members.is_empty() && !asks_for_more;
         let mut drained = pending.old_members.to_vec();
-        drained.retain(|it| options.may_defer_drain && plain.map.draining.contains(it));
+        drained.retain(|it| options.may_stay_on_draining_node && plain.map.draining.contains(it));
         placer.choose_members(&mut pending, &hosts, may_lack, &drained);
         let leader = pending.leader(before, &plain.policy, owners.len());
         let info = draft.map.group_mut(pending.proposed_entry.id).expect("it is from this map");
@@ -98,7 +102,7 @@ pub(super) fn improve_placement(
         (info.members, info.preferred_leader) = (pending.members, leader);
     }
     if draft.map != plain.map {
-        draft.repair_leaders();
+        draft.replace_ineligible_leaders();
     }
     draft
 }
@@ -115,16 +119,12 @@ impl ReplicaPlacer<'_> {
     ) {
         while pending.members.len() < pending.proposed_entry.members.len() {
             let free = hosts.iter().filter(|node| !pending.members.contains(node));
-            let Some(&best) = free.min_by_key(|&&node| self.placement_cost(pending, node)) else {
-                return;
-            };
+            let best = free.min_by_key(|&&node| self.placement_cost(pending, node));
+            let Some(&best) = best else { return };
             let zone_peers = |node| self.policy.in_zone(&pending.members, node, node);
-            let is_barred = self.is_ineligible(pending, best);
-            let is_worse = |&from: &NodeId| {
-                is_barred
-                    || self.stats.down_nodes.contains(&best)
-                    || zone_peers(best) > zone_peers(from)
-            };
+            let is_barred = self.cannot_host_replica(pending, best);
+            let is_unusable = is_barred || self.stats.down_nodes.contains(&best);
+            let is_worse = |&from: &NodeId| is_unusable || zone_peers(best) > zone_peers(from);
             if drained.first().is_some_and(is_worse) {
                 self.assign_replica(pending, drained[0]);
                 drained = &drained[1..];
@@ -137,41 +137,43 @@ impl ReplicaPlacer<'_> {
     }
 
     fn assign_replica(&mut self, pending: &mut GroupToPlace<'_>, node: NodeId) {
-        *self.kept_bytes.entry(node).or_default() += pending.peak_bytes_on(node);
-        *self.reused_bytes.entry(node).or_default() += self.leftover_replica_bytes(pending, node);
+        *self.retained_bytes_by_node.entry(node).or_default() += pending.peak_bytes_on_node(node);
+        *self.already_stored_bytes_by_node.entry(node).or_default() +=
+            self.leftover_replica_bytes(pending, node);
         if pending.old_members.contains(&node) {
-            *self.leaving_bytes.entry(node).or_default() -= pending.bytes.0;
+            *self.outgoing_replica_bytes.entry(node).or_default() -= pending.bytes.0;
         }
         pending.members.push(node);
     }
 
-    fn bytes_with_group(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
-        self.kept_bytes.get(&node).copied().unwrap_or(0) + pending.peak_bytes_on(node)
+    fn node_bytes_if_placed(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
+        self.retained_bytes_by_node.get(&node).copied().unwrap_or(0)
+            + pending.peak_bytes_on_node(node)
     }
 
     fn leftover_replica_bytes(&self, pending: &GroupToPlace<'_>, node: NodeId) -> u64 {
-        self.stats.leftover_bytes(node, pending.proposed_entry.id, pending.peak_bytes_on(node))
+        self.stats.leftover_bytes(node, pending.proposed_entry.id, pending.peak_bytes_on_node(node))
     }
 
-    fn is_ineligible(&self, pending: &GroupToPlace<'_>, node: NodeId) -> bool {
+    fn cannot_host_replica(&self, pending: &GroupToPlace<'_>, node: NodeId) -> bool {
         let is_new = !pending.old_members.contains(&node);
-        let [leaving, regained] =
-            [&self.leaving_bytes, &self.reused_bytes].map(|it| it.get(&node).copied().unwrap_or(0));
+        let leaving = self.outgoing_replica_bytes.get(&node).copied().unwrap_or(0);
+        let regained = self.already_stored_bytes_by_node.get(&node).copied().unwrap_or(0);
         let has_already = self.leftover_replica_bytes(pending, node);
-        let peak = self.bytes_with_group(pending, node) + leaving - regained - has_already;
-        let grows =
-            (is_new || pending.gets_first_slots) && pending.peak_bytes_on(node) > has_already;
+        let peak = self.node_bytes_if_placed(pending, node) + leaving - regained - has_already;
+        let grows = (is_new || pending.is_gaining_its_first_slots)
+            && pending.peak_bytes_on_node(node) > has_already;
         is_new && self.policy.away.contains(&node) || grows && !self.stats.fits(node, peak)
     }
 
     /// Ranks `node` as a member for the group; lower is better.
     fn placement_cost(&self, pending: &GroupToPlace<'_>, node: NodeId) -> impl Ord + use<> {
-        let share = self.stats.utilization(node, self.bytes_with_group(pending, node));
-        let is_tight = share > MemoryUtilization::HALF && pending.bytes.1 > 0;
+        let share = self.stats.utilization(node, self.node_bytes_if_placed(pending, node));
+        let is_tight = share > MemoryUtilization::HALF_FULL && pending.bytes.1 > 0;
         let (is_former, is_chosen) =
             (pending.old_members.contains(&node), pending.proposed_entry.members.contains(&node));
         (
-            self.is_ineligible(pending, node),
+            self.cannot_host_replica(pending, node),
             self.stats.down_nodes.contains(&node),
             self.policy.in_zone(&pending.members, node, node),
             is_tight.then_some(share),
@@ -184,11 +186,12 @@ impl ReplicaPlacer<'_> {
 
 impl GroupToPlace<'_> {
     /// Returns the group's peak size on `node`. A new member first copies all of the group's current data.
-    fn peak_bytes_on(&self, node: NodeId) -> u64 {
+    fn peak_bytes_on_node(&self, node: NodeId) -> u64 {
         if self.old_members.contains(&node) { self.bytes.1 } else { self.bytes.0.max(self.bytes.1) }
     }
 
-    /// Chooses the preferred leader. A group with all slots keeps its leader, since clients connected there are fastest.
+    /// Chooses the group's preferred leader. A group that owns all slots keeps its current one, because the clients
+    /// connected to that node would slow down if their commands had to go to another.
     fn leader(&self, before: &ShardMap, policy: &Policy, owners: usize) -> NodeId {
         let (chosen, may_lead) =
             (self.proposed_entry.preferred_leader, policy.electable_members(&self.members));

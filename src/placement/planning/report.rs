@@ -35,19 +35,19 @@ pub struct NodeState {
     pub replicas: Vec<(GroupId, u64)>,
     /// The unevictable bytes of each replica, if eviction is on. Not reported by release 0.1.4.
     pub kept: Vec<(GroupId, u64)>,
-    /// The replicas that are still being loaded or copied, so that their groups may be of any size.
+    /// The groups whose replicas on this node are still being loaded or copied, so that their full size is unknown.
     pub partial: Vec<GroupId>,
     /// The utilization of the node's busiest core.
     pub busy_percent: u64,
     /// The peers that the node cannot reach, each with the seconds since it was lost.
     pub down: Vec<(NodeId, u64)>,
-    /// The peers that this node rejects because their data directory changed, if each has exactly one new incarnation.
+    /// The peers rejected for connecting with a new data directory. Omits peers seen with several new directories.
     pub refused: Vec<NodeId>,
     /// The usage of the groups that the node leads.
     pub groups: Vec<GroupUsage>,
     /// The state of the node's scheduled backup work.
     pub backup: BackupTaskState,
-    /// The groups and lanes that this node leads, and whose members are not the map's.
+    /// The Raft groups (and their extra logs) led by this node whose actual members differ from the shard map.
     pub deviations: Vec<MemberMismatch>,
     /// The reads that the node serves as a follower, by group.
     pub reads: Vec<(GroupId, Vec<RangeUsage>)>,
@@ -63,7 +63,7 @@ pub struct MemberMismatch {
     pub voters: Vec<NodeId>,
     /// The non-voting members.
     pub learners: Vec<NodeId>,
-    /// The live members whose data directory is not the one that the group expects.
+    /// The members that are up but do not count in quorums, because their data directory is not the expected one.
     pub uncounted: Vec<NodeId>,
 }
 
@@ -105,7 +105,7 @@ pub struct BackupTaskState {
     /// Whether the node verifies a new backup before listing it or deleting older ones. Nodes of release 0.1.3 do not,
     /// so they get no backup tasks.
     pub verifies: bool,
-    /// The `NodeTasks::tidy` value (a request to clean up old backups) in the node's last backup task.
+    /// Identifies the last request to delete expired backups that the node was given, by echoing `NodeTasks::tidy`.
     pub tidied: Option<u64>,
 }
 
@@ -122,7 +122,7 @@ pub struct PlanStatus {
     /// The latest automatic shard map changes, newest first, as (Unix milliseconds, reason).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<(u64, String)>,
-    /// A description of when memory use will cause the slots to be spread over more groups.
+    /// A text for the operator that says when growing memory use will spread the slots over more groups.
     pub spreading: Option<String>,
     /// The summary of the cluster's backups; see [`BackupStatus`].
     pub backups: BackupStatus,

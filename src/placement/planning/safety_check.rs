@@ -37,7 +37,7 @@ pub enum SafetyViolation {
         /// The size of the replicas that the node still stores although the shard map does not assign them to it.
         bytes: u64,
     },
-    /// A node would receive slots of unknown size, or more data while it holds such slots.
+    /// Memory cannot be checked: a node would get slots of unknown size, or already has some and would get more data.
     #[error("the size of {0} is unknown: none of its members has loaded and reported it")]
     UnknownSize(GroupId),
     /// A group without a majority would get slots.
@@ -83,7 +83,7 @@ pub enum SafetyViolation {
 pub(super) enum Initiator {
     /// An automatic step, which never moves slots to a less fault-tolerant group.
     Automatic,
-    /// An operator's command, which may move slots to any group.
+    /// The shard map change was requested by an operator, and so may move slots to any group.
     Operator,
 }
 
@@ -128,7 +128,7 @@ pub(super) fn check_safety(
     if let Some((_, new)) = handovers.iter().find(|it| stats.quorumless_groups.contains(&it.1.id)) {
         return Err(SafetyViolation::NoMajority(new.id));
     }
-    for group in non_lane_groups(&after.map) {
+    for group in meta_and_data_groups(&after.map) {
         let former = group_members(before, group.id);
         let is_new = |node: &&NodeId| group.members.contains(node) && !former.contains(node);
         if let Some(&node) = after.policy.away.iter().find(is_new) {
@@ -139,7 +139,8 @@ pub(super) fn check_safety(
     if after.policy.replicas < master.policy().replicas {
         return Ok(());
     }
-    let kept = non_lane_groups(&after.map).filter_map(|new| Some((before.group(new.id)?, new)));
+    let kept =
+        meta_and_data_groups(&after.map).filter_map(|new| Some((before.group(new.id)?, new)));
     let mut pairs = kept.chain(handovers.into_iter().filter(|_| initiator == Initiator::Automatic));
     pairs.try_for_each(|(old, new)| check_fault_tolerance(stats, after, old, new))
 }
@@ -150,7 +151,7 @@ pub(super) fn needs_slot_copying(before: &ShardMap, after: &ShardMap) -> bool {
 }
 
 /// Returns the meta group and the data groups, without the extra lanes of multi-leader groups.
-pub(super) fn non_lane_groups(map: &ShardMap) -> impl Iterator<Item = &GroupInfo> {
+pub(super) fn meta_and_data_groups(map: &ShardMap) -> impl Iterator<Item = &GroupInfo> {
     map.all_groups().filter(|group| group.id.lane() == 0)
 }
 
@@ -182,7 +183,7 @@ fn check_memory(
 ) -> Result<(), SafetyViolation> {
     let [old, new] = [before, after].map(|map| stats.sizes.by_group(map));
     let mut held = BTreeMap::<NodeId, (u64, u64)>::new();
-    for group in non_lane_groups(after) {
+    for group in meta_and_data_groups(after) {
         let [was, is] = [&old, &new].map(|it| it.get(&group.id).copied().unwrap_or(0));
         let former = group_members(before, group.id);
         for &node in former {

@@ -11,8 +11,8 @@ use sunstar_base::{GroupId, SLOT_COUNT};
 use super::report::{GroupUsage, NodeState};
 use crate::{ShardMap, SlotRange};
 
-/// A group's memory overhead is ignored below this size, so that empty groups still fit on nearly full nodes.
-const COUNTED_OVERHEAD_MIN: u64 = 256 << 10;
+/// A group's memory overhead counts only from this many bytes on. Otherwise no empty group would fit a nearly full node.
+const COUNTED_OVERHEAD_BYTES_MIN: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub(super) struct ReportedSizes {
@@ -28,7 +28,7 @@ pub(super) struct ReportedSizes {
 #[derive(Debug)]
 pub(super) struct SizeEstimates {
     /// The prefix sums of the slot sizes. The last element is the total.
-    prefix_sums: Vec<u64>,
+    cumulative_slot_bytes: Vec<u64>,
     /// Each group's bytes beyond its assigned slots: working memory, and slots that have yet to migrate away.
     overhead_bytes: BTreeMap<GroupId, u64>,
     /// The groups that own slots whose size was never reported.
@@ -54,7 +54,7 @@ impl ReportedSizes {
         }
         for (usage, bytes) in led_group_sizes(state) {
             self.group_bytes.insert(usage.group, bytes);
-            // During a migration the map does not show which slots a group has, so its report only fills in unknown sizes.
+            // A group in another epoch may have other slots than the map says, so use its report only for unknown sizes.
             let is_settled = usage.epoch == map.epoch;
             let from = self.cached_slot_ranges.1.partition_point(|it| it.2 < usage.group);
             let ranges = self.cached_slot_ranges.1[from..].iter();
@@ -102,8 +102,9 @@ impl ReportedSizes {
             let (known, gaps) = owned.remove(&group).unwrap_or_default();
             let rest = bytes.saturating_sub(known);
             distribute_bytes(&mut slots, &gaps, rest);
-            overhead_bytes
-                .extend((gaps.is_empty() && rest >= COUNTED_OVERHEAD_MIN).then_some((group, rest)));
+            overhead_bytes.extend(
+                (gaps.is_empty() && rest >= COUNTED_OVERHEAD_BYTES_MIN).then_some((group, rest)),
+            );
         }
         let sums = slots.into_iter().scan(0, |sum, bytes| {
             *sum += bytes.unwrap_or(0);
@@ -114,15 +115,16 @@ impl ReportedSizes {
         let unreported_groups: BTreeSet<_> = unreported_groups.collect();
         let partial = fresh.iter().flat_map(|state| &state.partial);
         let loading_groups = partial.filter(|it| unreported_groups.contains(it)).copied().collect();
-        let prefix_sums = [0].into_iter().chain(sums).collect();
-        SizeEstimates { prefix_sums, overhead_bytes, unreported_groups, loading_groups }
+        let cumulative_slot_bytes = [0].into_iter().chain(sums).collect();
+        SizeEstimates { cumulative_slot_bytes, overhead_bytes, unreported_groups, loading_groups }
     }
 }
 
 impl SizeEstimates {
     pub(super) fn range_bytes(&self, slots: RangeInclusive<u16>) -> u64 {
         let (first, last) = slots.into_inner();
-        self.prefix_sums[usize::from(last) + 1] - self.prefix_sums[usize::from(first)]
+        self.cumulative_slot_bytes[usize::from(last) + 1]
+            - self.cumulative_slot_bytes[usize::from(first)]
     }
 
     /// Returns the bytes per replica of each group under `map`, which may be hypothetical. Empty groups may be missing.

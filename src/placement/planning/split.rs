@@ -6,7 +6,7 @@ use super::capacity::CapacityStats;
 use super::formatting::{join, mebibytes};
 use crate::{Action, FIRST_EPOCH, GROUPS_MAX, GroupInfo, Layout, Policy, ShardMap};
 
-/// The limit on groups per node, beyond the cluster's initial groups, up to which splitting may create new groups.
+/// Splitting may create groups until the cluster has this many per node, not counting its initial groups.
 const ADDED_GROUPS_PER_NODE: usize = 8;
 
 pub(super) struct GroupSplit<'a> {
@@ -26,11 +26,11 @@ pub(super) struct SlotSelection {
 
 impl GroupSplit<'_> {
     /// Returns an existing group on the target nodes that may receive the slots being split off.
-    pub(super) fn existing_destination(&self) -> Option<GroupId> {
+    pub(super) fn existing_destination_group(&self) -> Option<GroupId> {
         self.candidate_groups().find(|it| it.members == self.members).map(|it| it.id)
     }
 
-    /// Selects slots with about `wanted` bytes outside the `excluded` ranges, highest first to keep ranges long.
+    /// Picks slots that total about `wanted` bytes, except `excluded` ones. Goes downwards, so ranges stay contiguous.
     pub(super) fn select_slots(&self, wanted: u64, excluded: &[(u16, u16)]) -> SlotSelection {
         let mut selection = SlotSelection { ranges: Vec::new(), bytes: 0 };
         let own = self.map.ranges().into_iter().filter(|range| range.2 == self.group);
@@ -51,7 +51,7 @@ impl GroupSplit<'_> {
         selection
     }
 
-    /// Returns the map change that moves the selected slots, or first prepares a (preferably empty) group for them.
+    /// Returns the next shard map change: moving the slots or, if no group can take them yet, setting one up for them.
     pub(super) fn next_step(
         self,
         SlotSelection { ranges, bytes }: SlotSelection,
@@ -61,7 +61,7 @@ impl GroupSplit<'_> {
             return None;
         }
         let share = format!("{} of {from}", mebibytes(bytes));
-        if let Some(to) = self.existing_destination() {
+        if let Some(to) = self.existing_destination_group() {
             return Some((format!("give {share} to {to}"), Action::MoveSlots { from, to, ranges }));
         }
         let (place, owners) =
@@ -78,7 +78,7 @@ impl GroupSplit<'_> {
         let added = map.groups.iter().filter(|it| it.born > FIRST_EPOCH).count();
         let has_room = map.groups.len() + map.lanes.len() < GROUPS_MAX;
         let action = Action::AddGroup { members: self.members, incarnations: Vec::new() };
-        (has_room && added < ADDED_GROUPS_PER_NODE * map.nodes.len() && !map.has_lanes(from))
+        (has_room && added < ADDED_GROUPS_PER_NODE * map.nodes.len() && !map.is_multi_leader(from))
             .then(|| (format!("add a group {place}"), action))
     }
 
@@ -95,10 +95,10 @@ impl GroupSplit<'_> {
 
 /// Whether a group's slots may change automatically. A multi-leader group keeps the slots that an operator gave it.
 pub(super) fn may_move_slots(map: &ShardMap, policy: &Policy, group: GroupId) -> bool {
-    !policy.skips_balancing(group)
+    !policy.is_balancing_exempt(group)
         && !map.leaving.contains(&group)
         && map.layout != Layout::Pinned
-        && (map.layout.is_automatic() || !map.has_lanes(group))
+        && (map.layout.is_automatic() || !map.is_multi_leader(group))
 }
 
 /// Returns `members` with `from` replaced by `to`, ascending.

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sunstar_base::{GroupId, Micros, NodeId, Time, WallTime};
 
-use super::admission::{AdjustedCommand, MasterView, adjust_command, admit_step};
+use super::admission::{MasterView, SafetyCheckedCommand, adjust_command, safety_checked_command};
 use super::capacity::{CapacityStats, MemoryCapacity};
 use super::evictable::EvictionEstimate;
 use super::formatting::join;
-use super::plan::{CheckedStep, PlacementPlan};
+use super::plan::{PlacementPlan, SafetyCheckedStep};
 use super::plan_input::{NodeHealth, PlanInput};
-use super::repair::CORRELATED_FAILURE_S;
+use super::repair::CORRELATED_FAILURE_WINDOW_S;
 use super::report::{GroupUsage, NodeState, PlanStatus};
 use super::safety_check::{Initiator, SafetyViolation, group_members, needs_slot_copying};
 use super::sizes::ReportedSizes;
@@ -24,21 +24,22 @@ const REPORT_LIFETIME: Micros = Micros::from_secs(5);
 /// cluster's size.
 const REPLAN_INTERVAL: Micros = Micros::from_millis(500);
 
-/// An automatic map change skips its waiting period if one with the same period was made within this time.
-const FOLLOW_UP_STEP_WINDOW: Micros = Micros::from_secs(15);
+/// A rebalancing or repair step normally waits before it is taken. It does not if it follows, within this time, a step
+/// that had the same waiting period.
+const SKIP_STEP_DELAY_WINDOW: Micros = Micros::from_secs(15);
 
-/// How long an operator's command waits for nodes to delete the replicas that they have left. That takes about five
-/// seconds, and the shard master keeps a request for eight.
+/// How long an operator's command waits for nodes to delete their replicas of groups that they have left. It is above
+/// the five seconds that this takes, and below the eight after which the shard master drops the request.
 const REPLICA_DELETION_TIMEOUT: Micros = Micros::from_secs(7);
 
 /// How fast a restarting core loads its data (`docs/sizing.md`), and the restart time that triggers a warning.
-const LOADED_BYTES_PER_S: u64 = 128 << 20;
+const RESTART_LOAD_BYTES_PER_S: u64 = 128 << 20;
 const SLOW_RESTART_THRESHOLD_S: u64 = 20;
 
 /// Plans repair and balancing on the shard master's leader, from the nodes' reports. Its state is not replicated.
 #[derive(Debug, Default)]
 pub struct Supervisor {
-    /// The groups without slots whose actual members have no majority, whatever the map says. Updated by the leader.
+    /// The groups that own no slots and have lost a majority of their actual Raft members. Updated by the leader.
     pub quorumless_groups: BTreeSet<GroupId>,
     /// Each node's latest report, even if expired.
     reports: BTreeMap<NodeId, LatestReport>,
@@ -50,14 +51,14 @@ pub struct Supervisor {
     /// The earliest time to recheck an operator's command that waits for replicas to be deleted or loaded.
     recheck_at: Time,
     /// Whether a report has arrived since the last planning pass.
-    has_new_reports: bool,
+    has_new_node_reports: bool,
     /// The nodes that were down at the last planning pass, with their downtime in seconds.
     down_nodes: BTreeMap<NodeId, u64>,
     /// When each down node's downtime was last reset, because another node that failed at the same time came back.
     downtime_reset_at: BTreeMap<NodeId, Time>,
-    /// How long the proposed shard map change must wait, and when a change with that delay was first proposed.
+    /// The waiting period before the planned automatic shard map change is made, and when that period began.
     pending_step: Option<(Micros, Time)>,
-    /// The delay that the last automatic shard map change had to wait, and when the change was made.
+    /// For the last automatic shard map change: the waiting period that it required, and the time when it was made.
     last_step: Option<(Micros, Time)>,
     /// The results of the last run of the repair and balancing planner.
     status: PlanStatus,
@@ -78,14 +79,14 @@ pub struct OperatorRequest {
     pub new_node_memory: Option<u64>,
 }
 
-/// The supervisor's decision on an [`OperatorRequest`].
+/// Whether a placement change that an operator asked for ([`OperatorRequest`]) is accepted, refused or postponed.
 #[derive(Debug, PartialEq, Eq)]
-pub enum AdmissionVerdict {
+pub enum OperatorRequestVerdict {
     /// The request is accepted, and this command should be logged.
     Admitted(Command),
     /// The request fails the safety check.
     Refused(SafetyViolation),
-    /// The request must be resubmitted once [`Supervisor::has_reports_since`] holds for its arrival time.
+    /// The request must be resubmitted once [`Supervisor::all_nodes_reported_since`] holds for its arrival time.
     Deferred,
 }
 
@@ -114,27 +115,27 @@ impl Supervisor {
         let up_since = self.reports.get(&node).filter(stayed_up).map_or(now, |it| it.up_since);
         self.reports.insert(node, LatestReport { state, received_at: now, up_since });
         self.first_report_at.get_or_insert(now);
-        self.has_new_reports = true;
+        self.has_new_node_reports = true;
     }
 
     /// Whether any node has reported to this leader.
-    pub const fn has_reports(&self) -> bool {
+    pub const fn has_any_node_reported(&self) -> bool {
         self.first_report_at.is_some()
     }
 
-    /// Whether `node` has last reported that it refuses another node's new data directory.
-    pub fn rejects_any_peer(&self, node: NodeId) -> bool {
+    /// Whether `node`, by its latest report, refuses a peer because that peer came back with a new data directory.
+    pub fn rejects_any_peer_data_dir(&self, node: NodeId) -> bool {
         self.reports.get(&node).is_some_and(|it| !it.state.refused.is_empty())
     }
 
     /// Returns when `replan` is next due, or `None` if no new report has arrived.
     pub fn replan_due_at(&self) -> Option<Time> {
-        self.has_new_reports.then_some(self.next_replan_at)
+        self.has_new_node_reports.then_some(self.next_replan_at)
     }
 
     /// Plans repair and balancing from the nodes' latest reports. Returns the shard master command to propose, if any.
     pub fn replan(&mut self, now: Time, wall: WallTime, view: MasterView<'_>) -> Option<Command> {
-        (self.next_replan_at, self.has_new_reports) = (now + REPLAN_INTERVAL, false);
+        (self.next_replan_at, self.has_new_node_reports) = (now + REPLAN_INTERVAL, false);
         let map = view.master.latest();
         self.reports.retain(|node, _| map.node(*node).is_some());
         self.declared_memory
@@ -144,12 +145,9 @@ impl Supervisor {
         let input = self.plan_input(now, wall, view, &cluster);
         let (plan, status) = Self::plan_status(&input);
         // A new shard master leader assigns no backup tasks at first, because it does not know if a backup is running.
-        let tasks = if self.has_awaited_reports(now) {
-            backup_tasks::assign_tasks(&input)
-        } else {
-            BTreeMap::new()
-        };
-        let change = flags::policy_change(&input);
+        let may_assign = self.is_node_report_wait_over(now);
+        let tasks = if may_assign { backup_tasks::assign_tasks(&input) } else { BTreeMap::new() };
+        let change = flags::policy_change_from_flags(&input);
         let is_paused = view.master.policy().is_paused;
         (self.status, self.tasks_by_node) = (status, tasks);
         self.nodes_to_readmit = plan.nodes_to_readmit.into_iter().filter(|_| !is_paused).collect();
@@ -163,11 +161,12 @@ impl Supervisor {
             |it: Option<(Micros, Time)>| it.filter(|it| it.0 == next.debounce_delay).map(|it| it.1);
         let since = since_of(wanted).unwrap_or(now);
         let is_follow_up =
-            since_of(self.last_step).is_some_and(|at| now < at + FOLLOW_UP_STEP_WINDOW);
+            since_of(self.last_step).is_some_and(|at| now < at + SKIP_STEP_DELAY_WINDOW);
         // Wait for all nodes' reports, because an unreported node may lack memory for the data that the step assigns it.
         let is_known =
             |node| self.reports.contains_key(&node) || cluster.down_nodes.contains(&node);
-        let knows_all = self.has_awaited_reports(now) || map.nodes.iter().all(|it| is_known(it.id));
+        let knows_all =
+            self.is_node_report_wait_over(now) || map.nodes.iter().all(|it| is_known(it.id));
         if now < since + next.debounce_delay && !is_follow_up || !knows_all {
             self.pending_step = Some((next.debounce_delay, since));
             return None;
@@ -180,18 +179,18 @@ impl Supervisor {
     ///
     /// # Errors
     /// If the change fails the safety check.
-    pub fn layout_command(
+    pub fn checked_layout_command(
         &self,
         now: Time,
         view: MasterView<'_>,
         layout: Layout,
     ) -> Result<Command, SafetyViolation> {
         let (stats, command) = (self.planning_stats(now, view), Command::Arrange(layout));
-        // A new cluster is empty, and its nodes may not have reported yet.
+        // Skip the safety check: a new cluster has no data to endanger, and the check needs the nodes' status reports.
         if layout == Layout::New || self.first_report_at.is_none() {
             return Ok(adjust_command(&stats, view, command, Initiator::Automatic).command);
         }
-        admit_step(&stats, view, command)
+        safety_checked_command(&stats, view, command)
     }
 
     /// Accepts, rejects or defers an operator's command. `down` holds the nodes that the leader cannot reach.
@@ -201,9 +200,9 @@ impl Supervisor {
         view: MasterView<'_>,
         down: &BTreeSet<NodeId>,
         request: &OperatorRequest,
-    ) -> AdmissionVerdict {
+    ) -> OperatorRequestVerdict {
         if now < self.recheck_at {
-            return AdmissionVerdict::Deferred;
+            return OperatorRequestVerdict::Deferred;
         }
         let map = view.master.latest();
         if let Command::AddNode(node) | Command::AddNodeIn(node, _) = &request.command
@@ -215,42 +214,42 @@ impl Supervisor {
             self.declared_memory.extend(request.new_node_memory.map(|memory| (node.id, memory)));
         }
         let stats = self.capacity_stats(now, map, down.clone());
-        let AdjustedCommand { command, resulting_map, check_result } =
+        let SafetyCheckedCommand { command, resulting_map, safety_check_result } =
             adjust_command(&stats, view, request.command.clone(), Initiator::Operator);
         let goes_by_sizes = needs_slot_copying(map, &resulting_map.map)
-            || check_result.is_err()
+            || safety_check_result.is_err()
             || resulting_map.map.has_drained_members();
-        if goes_by_sizes && !self.has_reports_since(now, request.time, map, down) {
-            return AdmissionVerdict::Deferred;
+        if goes_by_sizes && !self.all_nodes_reported_since(now, request.time, map, down) {
+            return OperatorRequestVerdict::Deferred;
         }
         let will_load = |group| {
             let all = group_members(map, group);
             stats.sizes.loading_groups.contains(&group)
                 && 2 * all.iter().filter(|it| !down.contains(it)).count() > all.len()
         };
-        match check_result {
+        match safety_check_result {
             Err(SafetyViolation::UnknownSize(group)) if !request.is_forced && will_load(group) => {
                 self.recheck_at = now + REPLAN_INTERVAL;
-                AdmissionVerdict::Deferred
+                OperatorRequestVerdict::Deferred
             }
             Err(violation) if !request.is_forced => {
                 let Some(leftovers) = leftover_replica_error(stats, view, &request.command) else {
-                    return AdmissionVerdict::Refused(violation);
+                    return OperatorRequestVerdict::Refused(violation);
                 };
                 let until = request.time + REPLICA_DELETION_TIMEOUT;
                 self.recheck_at = until.min(now + REPLAN_INTERVAL);
                 if now < until {
-                    AdmissionVerdict::Deferred
+                    OperatorRequestVerdict::Deferred
                 } else {
-                    AdmissionVerdict::Refused(leftovers)
+                    OperatorRequestVerdict::Refused(leftovers)
                 }
             }
-            _ => AdmissionVerdict::Admitted(command),
+            _ => OperatorRequestVerdict::Admitted(command),
         }
     }
 
     /// Whether every live, reporting node has reported after `then`, or has had enough time to.
-    pub fn has_reports_since(
+    pub fn all_nodes_reported_since(
         &self,
         now: Time,
         then: Time,
@@ -259,33 +258,34 @@ impl Supervisor {
     ) -> bool {
         let is_awaited = |node: &NodeId| match self.reports.get(node) {
             Some(report) => report.is_fresh(now) && report.received_at <= then,
-            None => !self.has_awaited_reports(now),
+            None => !self.is_node_report_wait_over(now),
         };
         let mut up = map.nodes.iter().map(|node| node.id).filter(|node| !down.contains(node));
         now >= then + REPORT_LIFETIME || !up.any(|node| is_awaited(&node))
     }
 
     /// Whether this shard master leader has waited long enough to have a status report from every live node.
-    fn has_awaited_reports(&self, now: Time) -> bool {
+    fn is_node_report_wait_over(&self, now: Time) -> bool {
         self.first_report_at.is_some_and(|began| began + REPORT_LIFETIME <= now)
     }
 
-    /// Restarts the downtime of nodes that failed together with one that returned, since a partition heals gradually.
+    /// When a node returns, resets the downtime of those that failed with it: a partition may be healing gradually.
     fn update_down_nodes(&mut self, now: Time, down: BTreeMap<NodeId, u64>) {
         let back = self.down_nodes.iter().filter(|(node, _)| !down.contains_key(node));
         for (_, &back_s) in back {
-            let others =
-                self.down_nodes.iter().filter(|it| it.1.abs_diff(back_s) <= CORRELATED_FAILURE_S);
+            let is_correlated = |down_s| back_s.abs_diff(down_s) <= CORRELATED_FAILURE_WINDOW_S;
+            let others = self.down_nodes.iter().filter(|it| is_correlated(*it.1));
             self.downtime_reset_at.extend(others.map(|(&node, _)| (node, now)));
         }
         self.downtime_reset_at.retain(|node, _| down.contains_key(node));
         self.down_nodes = down;
     }
 
-    /// Builds the response to a node's report. Only the leader's node gets readmission tasks, so they never run twice.
+    /// Builds the response to a node's status report, including tasks for it. Only the shard master's own node is asked
+    /// to readmit rejected nodes, so that no two nodes do it.
     pub fn respond(&mut self, node: NodeId, own: NodeId) -> PlanStatus {
         let mut chores = self.tasks_by_node.remove(&node).unwrap_or_default();
-        // Treat the node as busy with its new tasks until its next report.
+        // This response gives the node tasks, so count it as busy until its next report shows its real state.
         if let Some(report) = self.reports.get_mut(&node).filter(|_| chores != NodeTasks::default())
         {
             report.state.backup.is_busy = true;
@@ -306,12 +306,13 @@ impl Supervisor {
         let (master, backup_failure) = (input.view.master, backup_tasks::last_failure(input));
         let readmitted = plan.nodes_to_readmit.first();
         let readmits = readmitted.map(|node| format!("{node} has a new data directory: let it in"));
+        let next_step = plan.next_step.as_ref().and_then(SafetyCheckedStep::description);
         let status = PlanStatus {
             policy: input.policy.clone(),
-            next: plan.next_step.as_ref().and_then(CheckedStep::description).or(readmits),
+            next: next_step.or(readmits),
             waits: plan.wait_reasons.iter().cloned().chain(flags::wait_reason(input)).collect(),
             spreading: describe_slot_spreading(input),
-            steps: master.recent_auto_steps(),
+            steps: master.recent_automatic_steps(),
             backups: master.catalogue().status(backup_failure, input.now.0 / 1_000),
             chores: NodeTasks::default(),
         };
@@ -344,7 +345,7 @@ impl Supervisor {
         down_nodes: BTreeSet<NodeId>,
     ) -> CapacityStats {
         let fresh = self.fresh_reports(now);
-        // The cluster-wide memory settings also apply to a node that has not received them yet.
+        // `maxmemory` and eviction are cluster-wide, so assume them for nodes that have not received them yet.
         let (maxmemory, evicts) = fresh.last().map_or((0, false), |it| (it.maxmemory, it.evicts));
         let outdated = self.reports.values().filter(|it| !it.is_fresh(now)).map(|it| &it.state);
         let states: Vec<_> = outdated.chain(fresh.iter().copied()).collect();
@@ -432,7 +433,7 @@ impl Supervisor {
     }
 }
 
-/// Returns the error for a command that passes the safety check only once leftover replicas are deleted.
+/// Returns a specific error if the command is unsafe only because removed replicas have not freed their memory yet.
 fn leftover_replica_error(
     mut stats: CapacityStats,
     view: MasterView<'_>,
@@ -441,7 +442,8 @@ fn leftover_replica_error(
     let sizes = stats.leftover_sizes.keys().map(|&node| (stats.node_memory_used(node, 0), node));
     let (bytes, node) = sizes.max().filter(|it| it.0 > 0)?;
     stats.leftover_sizes.clear();
-    let verdict = adjust_command(&stats, view, command.clone(), Initiator::Operator).check_result;
+    let verdict =
+        adjust_command(&stats, view, command.clone(), Initiator::Operator).safety_check_result;
     verdict.is_ok().then_some(SafetyViolation::LeftoverReplicas { node, bytes })
 }
 
@@ -458,9 +460,10 @@ fn describe_slot_spreading(input: &PlanInput<'_>) -> Option<String> {
     let owners = input.groups().filter(|it| input.slot_counts.contains_key(&it.id));
     let holders: BTreeSet<_> = owners.flat_map(|it| &it.members).collect();
     let spares: Vec<_> =
-        input.candidates().into_iter().filter(|it| !holders.contains(it)).collect();
+        input.available_nodes().into_iter().filter(|it| !holders.contains(it)).collect();
     let targets = if spares.is_empty() { "nodes that join".to_owned() } else { join(spares) };
-    let seconds = input.group_bytes.values().max().map_or(0, |bytes| bytes / LOADED_BYTES_PER_S);
+    let seconds =
+        input.group_bytes.values().max().map_or(0, |bytes| bytes / RESTART_LOAD_BYTES_PER_S);
     let restart = if seconds < SLOW_RESTART_THRESHOLD_S {
         String::new()
     } else {

@@ -12,14 +12,14 @@ use super::*;
 use crate::layout_owners::tests::node_info;
 use crate::{
     BackupEntry, BackupName, CatalogueChange, Command, GroupInfo, Layout, META, Master, NodeTasks,
-    PolicyChange, PolicyOverrides, Refusal, Schedule, ShardMap, Step,
+    PlacementStep, PolicyChange, PolicyOverrides, Refusal, Schedule, ShardMap,
 };
 
 const SLOT_BYTES: u64 = 64 << 10;
 
 struct World {
     master: Master,
-    supervisor: Supervisor,
+    placement_supervisor: Supervisor,
     now_s: u64,
     reports: BTreeMap<NodeId, NodeState>,
     /// The nodes that are down, each with the second in which it failed.
@@ -33,19 +33,19 @@ struct World {
     unevictable_percent: Option<u64>,
     /// Groups that their leaders leave out of reports.
     unreported_groups: BTreeSet<GroupId>,
-    /// The undeleted replicas that the map no longer lists, with their sizes, and the second at which they are deleted.
+    /// The replicas that await deletion after a map change, as (node, group, bytes), and the deletion time in seconds.
     leftover_replicas: (Vec<(NodeId, GroupId, u64)>, u64),
-    version: ClusterVersion,
+    cluster_version: ClusterVersion,
     step_descriptions: Vec<String>,
     tasks: Vec<(NodeId, NodeTasks)>,
 }
 
 impl World {
-    /// Creates a cluster with its slots in few groups, which balances over all nodes even with little data.
+    /// Creates a cluster whose slots start in few groups, and get spread over all nodes however little data they hold.
     fn new(nodes: u64, zones: u64) -> Self {
         let mut world = Self::with_initial_map(nodes, zones);
         _ = world.apply(&Command::Arrange(Layout::New));
-        let mut map = world.map().clone();
+        let mut map = world.shard_map().clone();
         map.layout = Layout::Manual;
         world.master = Master::new(map);
         world.set_policy(PolicyOverrides::for_new_cluster(true)).unwrap();
@@ -58,7 +58,7 @@ impl World {
             ShardMap::initial((1..=nodes).map(node_info).collect(), nodes.try_into().unwrap());
         let mut world = Self {
             master: Master::new(map.unwrap()),
-            supervisor: Supervisor::default(),
+            placement_supervisor: Supervisor::default(),
             now_s: 0,
             reports: BTreeMap::new(),
             down_since: BTreeMap::new(),
@@ -68,7 +68,7 @@ impl World {
             unevictable_percent: Some(0),
             unreported_groups: BTreeSet::new(),
             leftover_replicas: (Vec::new(), 0),
-            version: ClusterVersion::NEWEST,
+            cluster_version: ClusterVersion::NEWEST,
             step_descriptions: Vec::new(),
             tasks: Vec::new(),
         };
@@ -85,7 +85,7 @@ impl World {
         world
     }
 
-    fn map(&self) -> &ShardMap {
+    fn shard_map(&self) -> &ShardMap {
         self.master.latest()
     }
 
@@ -179,14 +179,14 @@ impl World {
                 let (down, refused) = (down.clone(), self.rejected_nodes.clone());
                 let configured = self.reports[&node].clone();
                 let state = NodeState { replicas, kept, down, refused, groups, ..configured };
-                self.supervisor.record_report(now, map, node, state);
+                self.placement_supervisor.record_report(now, map, node, state);
             }
-            let converged_groups = &map.all_groups().map(|it| it.id).collect();
-            let master = &self.master;
-            let view = MasterView { master, version: self.version, leader, converged_groups };
-            let command = self.supervisor.replan(now, WallTime(now.0), view);
+            let groups_matching_map = &map.all_groups().map(|it| it.id).collect();
+            let Self { ref master, cluster_version, .. } = *self;
+            let view = MasterView { master, cluster_version, leader, groups_matching_map };
+            let command = self.placement_supervisor.replan(now, WallTime(now.0), view);
             command.inspect(|command| self.apply_and_check(command));
-            let tasks_of = |node| (node, self.supervisor.respond(node, leader).chores);
+            let tasks_of = |node| (node, self.placement_supervisor.respond(node, leader).chores);
             let tasks = up.into_iter().take(9).map(tasks_of);
             self.tasks.extend(tasks.filter(|it| it.1 != NodeTasks::default()));
         }
@@ -197,11 +197,10 @@ impl World {
         let (before, held) = (self.master.latest().clone(), self.bytes_by_node());
         self.apply(command).unwrap();
         self.assert_none_is_overfilled(&held, command);
-        if let Command::Take(Step { reason, .. }) = command.base() {
+        if let Command::Take(PlacementStep { reason, .. }) = command.without_amendment() {
             self.step_descriptions.push(reason.clone());
-            let owners = Slot::all()
-                .map(|slot| (before.group_of(slot), self.master.latest().group_of(slot)));
-            self.assert_tolerance(&before, owners.chain([(META, META)]).collect(), reason);
+            let owners = Slot::all().map(|it| (before.group_of(it), self.shard_map().group_of(it)));
+            self.assert_fault_tolerance(&before, owners.chain([(META, META)]).collect(), reason);
         }
     }
 
@@ -216,7 +215,12 @@ impl World {
     }
 
     /// Asserts that fault tolerance has not dropped. `pairs` maps groups of `before` to their successors.
-    fn assert_tolerance(&self, before: &ShardMap, pairs: BTreeSet<(GroupId, GroupId)>, why: &str) {
+    fn assert_fault_tolerance(
+        &self,
+        before: &ShardMap,
+        pairs: BTreeSet<(GroupId, GroupId)>,
+        why: &str,
+    ) {
         let (after, zones) = (self.master.latest(), &self.master.policy().zones);
         // Count all members, the live members, and the live members that survive the worst zone loss.
         let strength = |group: &GroupInfo| {
@@ -246,7 +250,7 @@ impl World {
     }
 
     fn waits(&mut self) -> String {
-        self.supervisor.respond(NodeId(0), NodeId(1)).waits.join("; ")
+        self.placement_supervisor.respond(NodeId(0), NodeId(1)).waits.join("; ")
     }
 
     /// Returns the actual data size of each group that owns slots.
@@ -329,7 +333,7 @@ fn the_last_node_to_return_from_a_partition_is_not_replaced() {
         world.run(1_000);
         world.down_since.remove(&NodeId(4));
         if has_new_leader {
-            world.supervisor = Supervisor::default();
+            world.placement_supervisor = Supervisor::default();
         }
         assert_eq!(world.run(if has_new_leader { 50 } else { 290 }), [""; 0]);
         assert!(world.run(20)[0].starts_with("n3 stayed down"));
@@ -344,7 +348,7 @@ fn a_dead_node_is_replaced_within_its_zone_and_filled_when_it_returns() {
         assert_eq!(world.run(290), [""; 0]);
         assert!(world.waits().starts_with("n1 is down, and is replaced in"), "{}", world.waits());
         assert!(world.converge()[0].starts_with("n1 stayed down: rebuild g"));
-        assert!(world.map().all_groups().all(|it| !it.members.contains(&NodeId(1))));
+        assert!(world.shard_map().all_groups().all(|it| !it.members.contains(&NodeId(1))));
         world.assert_even_and_spread();
 
         world.down_since.clear();
@@ -395,7 +399,7 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
     let mut world = World::new_converged(5, 3);
     world.kill([5]);
     world.run(400);
-    assert!(world.map().all_groups().all(|it| world.live_members(it).len() == 3));
+    assert!(world.shard_map().all_groups().all(|it| world.live_members(it).len() == 3));
     world.down_since.clear();
     world.run(700);
     world.assert_even_and_spread();
@@ -409,17 +413,17 @@ fn a_replica_is_rebuilt_even_if_it_must_share_a_zone() {
 #[test]
 fn operator_settings_override_automatic_steps() {
     let change = Command::SetPolicy;
-    let pins = (0..=6).map(|it| (GroupId(it), true)).collect();
+    let group_pin_changes = (0..=6).map(|it| (GroupId(it), true)).collect();
     let pause = PolicyOverrides { is_paused: Some(true), ..PolicyOverrides::default() };
     let never = PolicyOverrides { replace_after_s: Some(0), ..PolicyOverrides::default() };
     for command in [
         change(PolicyChange { maintenance: vec![(NodeId(6), true)], ..PolicyChange::default() }),
         change(PolicyChange { settings: pause, ..PolicyChange::default() }),
         change(PolicyChange { settings: never, ..PolicyChange::default() }),
-        change(PolicyChange { pins, ..PolicyChange::default() }),
+        change(PolicyChange { group_pin_changes, ..PolicyChange::default() }),
     ] {
         let mut world = World::new_converged(6, 3);
-        let epoch = world.map().epoch;
+        let epoch = world.shard_map().epoch;
         assert_eq!(world.apply(&command), Ok(epoch), "it begins no epoch");
         world.kill([6]);
         world.rejected_nodes = vec![NodeId(6)];
@@ -427,19 +431,19 @@ fn operator_settings_override_automatic_steps() {
     }
 
     let mut world = World::new_converged(6, 3);
-    let to = world.map().owning_groups()[0];
+    let to = world.shard_map().owning_groups()[0];
     world.apply(&Command::Move { slots: Slot::all().collect(), to }).unwrap();
     assert_eq!(world.run(700), [""; 0], "what was moved by hand stays");
-    let unpin = PolicyChange { pins: vec![(to, false)], ..PolicyChange::default() };
+    let unpin = PolicyChange { group_pin_changes: vec![(to, false)], ..PolicyChange::default() };
     world.apply(&change(unpin)).unwrap();
     world.converge();
     world.assert_even_and_spread();
 }
 
 #[test]
-fn a_cluster_without_a_policy_takes_no_step_until_all_nodes_have_the_flag() {
+fn a_dead_node_is_replaced_only_once_all_live_nodes_enable_replacement() {
     let mut world = World::new(6, 0);
-    world.master = Master::new(world.map().clone());
+    world.master = Master::new(world.shard_map().clone());
     world.slot_usage = |slot| (u64::from(slot) << 4, 0);
     world.kill([6]);
     for id in 1..=5 {
@@ -463,8 +467,8 @@ fn a_node_with_an_empty_disk_is_let_in_only_if_the_others_can_commit() {
     assert_eq!(world.tasks[0].1.readmit, [NodeId(3)]);
 
     let mut world = World::new_converged(6, 3);
-    let mut groups = world.map().groups.iter();
-    let pair = groups.find(|it| !it.members.contains(&world.map().meta.members[2])).unwrap();
+    let mut groups = world.shard_map().groups.iter();
+    let pair = groups.find(|it| !it.members.contains(&world.shard_map().meta.members[2])).unwrap();
     let pair = [pair.members[2].0, pair.members[1].0];
     world.kill(pair);
     world.rejected_nodes = vec![NodeId(pair[0])];
@@ -482,13 +486,13 @@ fn replicas_and_the_leaders_zone_change_online() {
     }
     for count in [5, 1, 3] {
         world.set_policy(replicas(count)).unwrap();
-        assert!(world.map().all_groups().all(|it| it.members.len() == usize::from(count)));
+        assert!(world.shard_map().all_groups().all(|it| it.members.len() == usize::from(count)));
     }
     let leader_zone = Some("z2".to_owned());
     world.set_policy(PolicyOverrides { leader_zone, ..PolicyOverrides::default() }).unwrap();
     world.kill([5]);
     world.run(400);
-    assert!(world.map().all_groups().all(|it| it.preferred_leader == NodeId(6)));
+    assert!(world.shard_map().all_groups().all(|it| it.preferred_leader == NodeId(6)));
     world.assert_even_and_spread();
 }
 
@@ -499,7 +503,7 @@ fn leaders_follow_a_node_that_is_restarted_in_their_zone() {
     world.set_policy(PolicyOverrides { leader_zone, ..PolicyOverrides::default() }).unwrap();
     world.start(2, "near");
     assert_eq!(world.converge().len(), 1);
-    assert!(world.map().all_groups().all(|it| it.preferred_leader == NodeId(2)));
+    assert!(world.shard_map().all_groups().all(|it| it.preferred_leader == NodeId(2)));
 }
 
 #[test]
@@ -516,7 +520,8 @@ fn sustained_load_moves_a_leader_or_hot_slots_and_converges() {
     let mut world = World::new(3, 0);
     world.apply(&Command::Arrange(Layout::Spread)).unwrap();
     world.apply(&Command::SetLeader { group: GroupId(2), leader: NodeId(1) }).unwrap();
-    let release = PolicyChange { pins: vec![(GroupId(2), false)], ..PolicyChange::default() };
+    let release =
+        PolicyChange { group_pin_changes: vec![(GroupId(2), false)], ..PolicyChange::default() };
     world.apply(&Command::SetPolicy(release)).unwrap();
     world.slot_usage = |_| (SLOT_BYTES, 1);
     let steps = world.converge();
@@ -543,7 +548,7 @@ fn a_failed_backup_is_retried_on_another_node() {
     assert_eq!(takers(&mut world, idle.clone()), [(1, true)]);
     assert_eq!(takers(&mut world, BackupTaskState { is_busy: true, ..idle.clone() }), []);
     assert_eq!(takers(&mut world, failed(0)), []);
-    let troubles = world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles;
+    let troubles = world.placement_supervisor.respond(NodeId(3), NodeId(1)).backups.troubles;
     assert_eq!(troubles, ["the schedule of backups fails on n1: no room"]);
     world.run(20);
     assert_eq!(takers(&mut world, failed(20)), [(2, true)]);
@@ -557,7 +562,7 @@ fn a_failed_backup_is_retried_on_another_node() {
         }
     }
     assert_eq!(takers(&mut world, failed(22)), [(3, false)], "it looks after its own");
-    assert_eq!(world.supervisor.respond(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
+    assert_eq!(world.placement_supervisor.respond(NodeId(3), NodeId(1)).backups.troubles, [""; 0]);
     world.report(3).backup.tidied = Some(world.master.catalogue().last_success_ms());
     assert_eq!(takers(&mut world, idle.clone()), []);
     world.now_s += 3_600;

@@ -11,7 +11,7 @@ pub(super) fn spread_across_zones(
     input: &PlanInput<'_>,
     waits: &mut Vec<String>,
 ) -> Option<ProposedStep> {
-    let (policy, targets) = (input.policy, input.candidates());
+    let (policy, targets) = (input.policy, input.available_nodes());
     let unknown: Vec<_> = targets.iter().filter(|node| !policy.zones.contains_key(node)).collect();
     if !unknown.is_empty() {
         // Wait until all nodes have a zone, because a node without one may be in any zone.
@@ -21,8 +21,8 @@ pub(super) fn spread_across_zones(
     }
     let mut batch = MoveBatch::new(input);
     let is_known = |group: GroupId| !input.stats.sizes.unreported_groups.contains(&group);
-    for group in input.groups().filter(|it| !policy.skips_balancing(it.id) && is_known(it.id)) {
-        let (mut members, footprint) = (group.members.clone(), input.group_footprint(group.id));
+    for group in input.groups().filter(|it| !policy.is_balancing_exempt(it.id) && is_known(it.id)) {
+        let (mut members, footprint) = (group.members.clone(), input.group_size(group.id));
         loop {
             let zone_peers = |node: NodeId| policy.in_zone(&members, node, node);
             let cost = |&node: &NodeId| {
@@ -41,21 +41,21 @@ pub(super) fn spread_across_zones(
         }
     }
     let reason = format!("replicas share a zone: put {}", batch.describe());
-    let has_any = !batch.groups.is_empty();
-    let action = Action::Place { groups: batch.groups, lost_nodes: Vec::new() };
-    has_any.then_some(ProposedStep { reason, action, delay: Micros(0) })
+    let has_any = !batch.members_by_group.is_empty();
+    let action = Action::Place { groups: batch.members_by_group, lost_nodes: Vec::new() };
+    has_any.then_some(ProposedStep { reason, action, debounce_delay: Micros(0) })
 }
 
 /// Changes preferred leaders after a node's `--zone` has moved it into or out of the preferred leader zone.
 pub(super) fn move_leaders(input: &PlanInput<'_>, _: &mut Vec<String>) -> Option<ProposedStep> {
     let policy = input.policy;
     let is_misplaced = |it: &&GroupInfo| {
-        !policy.skips_balancing(it.id)
+        !policy.is_balancing_exempt(it.id)
             && !policy.electable_members(&it.members).contains(&it.preferred_leader)
     };
     let misplaced: Vec<_> = input.groups().filter(is_misplaced).map(|it| it.id).collect();
     let reason = format!("have {} led in zone {}", join(&misplaced), policy.leader_zone);
-    // A `Place` action without groups suffices, because applying it replaces all ineligible leaders.
+    // No groups need to be listed, because applying any `Place` action replaces every ineligible leader.
     let action = Action::Place { groups: Vec::new(), lost_nodes: Vec::new() };
-    (!misplaced.is_empty()).then_some(ProposedStep { reason, action, delay: Micros(0) })
+    (!misplaced.is_empty()).then_some(ProposedStep { reason, action, debounce_delay: Micros(0) })
 }

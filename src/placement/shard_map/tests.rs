@@ -62,7 +62,7 @@ fn check_leaders_even(map: &ShardMap, smp: u16) {
         on_core.insert(node.id, (0..smp).map(|core| (CoreId(core), 0)).collect());
     }
     for group in &map.groups {
-        let (leader, core) = (group.preferred_leader, ShardMap::home_core(group.id, smp));
+        let (leader, core) = (group.preferred_leader, ShardMap::core_of_group(group.id, smp));
         *on_node.get_mut(&leader).expect("a listed node") += 1;
         let cores = on_core.get_mut(&leader).expect("a listed node");
         *cores.get_mut(&core).expect("one of its cores") += 1;
@@ -187,7 +187,7 @@ fn inconsistent_map_parts_get_specific_errors() {
     assert_eq!(ShardMap::initial(vec![long], 1), Err(refusal));
 }
 
-/// For any number of groups, the meta group's leader is never the single node with the most leaderships.
+/// The metadata Raft group is led by whichever of its members leads the fewest data groups.
 #[test]
 fn meta_group_uses_the_first_nodes_and_the_least_loaded_leader() {
     for count in 1..=5 {

@@ -37,7 +37,7 @@ impl Raft {
         run_id: u64,
         output: &mut Output,
     ) {
-        if !self.liveness.record(peer, Some(run_id)) {
+        if !self.node_liveness.record(peer, Some(run_id)) {
             return;
         }
         self.handle_peer_reset(now, peer, output);
@@ -58,7 +58,7 @@ impl Raft {
     }
 
     pub(crate) fn handle_peer_down(&mut self, now: Time, peer: NodeId, output: &mut Output) {
-        if !self.liveness.record(peer, None) {
+        if !self.node_liveness.record(peer, None) {
             return;
         }
         self.forwarding.abandon_requests_to(peer, output);
@@ -85,9 +85,9 @@ impl Raft {
         let Some(leader) = follower.leader else { return false };
         self.config.shared_detector
             && follower.leader_run_id.is_some()
-            && (follower.leader_run_id == self.liveness.run_id(leader)
+            && (follower.leader_run_id == self.node_liveness.run_id(leader)
                 || self.config.has_bug(Bug::QuietLeaderStays)
-                || (self.liveness.is_up(leader) && self.config.has_bug(Bug::AnotherLifeLeads)))
+                || (self.node_liveness.is_up(leader) && self.config.has_bug(Bug::AnotherLifeLeads)))
             && self.membership.current().is_voter(leader)
     }
 
@@ -171,8 +171,9 @@ impl Raft {
         let order_key = |node: NodeId| (node.0 ^ group).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         let own_id = self.config.node;
         let others = self.membership.current().other_voters(own_id);
-        let before =
-            |&node: &NodeId| !self.liveness.is_down(node) && order_key(node) < order_key(own_id);
+        let before = |&node: &NodeId| {
+            !self.node_liveness.is_down(node) && order_key(node) < order_key(own_id)
+        };
         others.filter(before).count() as u64
     }
 
@@ -183,7 +184,7 @@ impl Raft {
             node != self.config.node
                 && Some(node) != leader
                 && self.membership.current().is_voter(node)
-                && !self.liveness.is_down(node)
+                && !self.node_liveness.is_down(node)
         };
         let preferred = self.config.preferred_leader.filter(electable);
         preferred.map_or(Micros(0), |_| self.config.election_timeout)

@@ -43,7 +43,7 @@ impl Raft {
 
     /// Whether the failure detector reports a quorum as up, counting this replica.
     pub(crate) fn has_live_quorum(&self) -> bool {
-        let up = |node| node == self.config.node || self.liveness.is_up(node);
+        let up = |node| node == self.config.node || self.node_liveness.is_up(node);
         quorum::quorum_value(self.membership.current(), up) == Some(true)
     }
 
@@ -90,13 +90,13 @@ impl Raft {
         };
         let is_synced = |peer: &Progress| {
             let is_caught_up = peer.is_caught_up(last) && peer.reported_commit_index == last;
-            !self.liveness.is_up(peer.node) || is_caught_up && !apply_lags(peer)
+            !self.node_liveness.is_up(peer.node) || is_caught_up && !apply_lags(peer)
         };
         self.config.shared_detector
             && self.log.commit_index() == last
             && !self.membership.current().is_joint()
             && leader.transfer.is_none()
-            && leader.reads.awaited_round().is_none()
+            && leader.reads.oldest_pending_round().is_none()
             && leader.peers.iter().all(is_synced)
             && self.has_live_quorum()
     }

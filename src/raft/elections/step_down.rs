@@ -43,7 +43,7 @@ impl Raft {
             Role::Follower(follower) if leader.is_none() => follower.election_at,
             _ => now + self.follower_election_timeout(leader),
         };
-        let leader_run_id = leader.and_then(|leader| self.liveness.run_id(leader));
+        let leader_run_id = leader.and_then(|leader| self.node_liveness.run_id(leader));
         let follower = Follower::new(now);
         self.role = Role::Follower(Follower { leader, leader_run_id, election_at, ..follower });
     }

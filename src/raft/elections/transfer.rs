@@ -38,7 +38,7 @@ impl Raft {
         if let Some(transfer) = role.transfer {
             return Err(TransferError::UnderWay { to: transfer.to });
         }
-        let in_doubt = role.peer(to).is_some_and(|peer| peer.quorum_excluded);
+        let in_doubt = role.peer(to).is_some_and(|peer| peer.is_excluded_from_quorum);
         if !voter || to == self.config.node || in_doubt {
             return Err(TransferError::NotAnotherVoter);
         }
@@ -64,8 +64,8 @@ impl Raft {
     pub fn successor(&self, is_live: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_eligible = |node| self.configuration().is_incoming(node) && is_live(node);
-        let voters =
-            leader.peers.iter().filter(|peer| is_eligible(peer.node) && !peer.quorum_excluded);
+        let eligible = leader.peers.iter().filter(|peer| is_eligible(peer.node));
+        let voters = eligible.filter(|peer| !peer.is_excluded_from_quorum);
         let preferred = |node| self.config.preferred_leader == Some(node);
         // Remaining ties go to the lowest node ID, so that the choice is deterministic.
         let best = voters.rev().max_by_key(|peer| (peer.quorum_match_index, preferred(peer.node)));

@@ -18,7 +18,8 @@
 use sunstar_base::{Bytes, NodeId, Term, Time};
 
 use crate::state::{
-    CandidateState, EntryId, Leader, Progress, Raft, Role, VoteResult, is_restart_marker, quorum,
+    CandidateState, EntryId, Leader, Progress, Raft, Role, VoteResult, is_restart_counter_vote,
+    quorum,
 };
 use crate::types::{Bug, Entry, EntryKind, HardState, Message, MessageBody, Output, RoleKind};
 
@@ -231,7 +232,7 @@ impl Raft {
     /// Rule: a replica votes for one candidate per term. Otherwise two candidates could each win a majority.
     fn may_vote_for(&self, candidate: NodeId) -> bool {
         let twice = self.config.has_bug(Bug::VotesTwice) && self.role() == RoleKind::Follower;
-        let is_theirs = |vote| vote == candidate && !is_restart_marker(vote);
+        let is_theirs = |vote| vote == candidate && !is_restart_counter_vote(vote);
         twice || self.hard_state.vote.map_or(self.leader().is_none(), is_theirs)
     }
 

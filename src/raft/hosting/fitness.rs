@@ -19,9 +19,10 @@ pub enum Fitness {
     Fit,
     /// The replica declines leadership transfers, for example because its disk is nearly full.
     Unfit,
-    /// The replica drops appends with commands, but accepts the small entries that a new leader needs to serve reads.
+    /// The replica is overloaded. It drops appends of client commands, but accepts the small entries that a new leader
+    /// must commit before it can serve reads.
     Saturated,
-    /// The replica drops all incoming entries, even empty ones, of which a multi-leader group sends enough to fill a disk.
+    /// The replica drops all incoming entries. Even empty ones could fill its disk: multi-leader groups send many.
     Exhausted,
     /// The replica drops even empty appends, because their responses would queue behind its stalled disk.
     Stalled,

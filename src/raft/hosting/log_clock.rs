@@ -21,18 +21,18 @@
 
 use sunstar_base::{NodeId, Term, Time, WallTime};
 
-/// A follower corrects its log clock backwards by at most `elapsed / SLEW_DIVISOR`, far more than hardware drifts.
-const SLEW_DIVISOR: u64 = 200;
+/// A follower corrects its log clock backwards by at most the elapsed time over this, far more than hardware drifts.
+const BACKWARD_CORRECTION_DIVISOR: u64 = 200;
 
 /// A replica's estimate of its group's log time.
 #[derive(Debug, Default)]
 pub struct LogClock {
-    /// The log time at the local time `base_local_time`. It advances from there with this node's monotonic clock.
+    /// This clock's reading at `base_local_time`. Later readings add the monotonic time elapsed since then.
     base_log_time: WallTime,
     base_local_time: Time,
-    /// Whether this estimate of log time was synchronised since the replica started, and so includes any downtime.
+    /// Whether this clock was synchronised since the replica started. If not, it may lag by the replica's downtime.
     pub has_counted: bool,
-    /// The log time of each other member that reported one while no leader was known.
+    /// The other members' clocks for timestamping log entries, as they reported them while no leader was known.
     peer_clocks: Vec<(NodeId, Self)>,
     /// The latest term in which this replica became leader.
     pub led: Term,
@@ -63,7 +63,7 @@ impl LogClock {
     /// Moves the clock towards a `time` that the leader reported: forwards at once, backwards slowly.
     #[inline]
     pub fn approach(&mut self, now: Time, time: WallTime) {
-        let slew = now.since(self.base_local_time).0 / SLEW_DIVISOR;
+        let slew = now.since(self.base_local_time).0 / BACKWARD_CORRECTION_DIVISOR;
         if slew == 0 {
             return self.observe(now, time);
         }
@@ -78,7 +78,7 @@ impl LogClock {
         self.peer_clocks = Vec::new();
     }
 
-    /// Records the log time reported by a member that is not known to lead.
+    /// Records the log clock reading of a member not known to be leader, for use if this replica is elected.
     pub fn hear(&mut self, now: Time, from: NodeId, time: WallTime) {
         self.peer_clocks.retain(|(node, _)| *node != from);
         self.peer_clocks
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delayed_report_slews_the_clock_back_only_slightly() {
+    fn a_delayed_time_from_the_leader_moves_the_clock_back_only_slightly() {
         let mut clock = LogClock::default();
         clock.follow(Time(SECOND), WallTime(50 * SECOND));
         clock.follow(Time(5 * SECOND), WallTime(50 * SECOND));

@@ -26,8 +26,8 @@ impl RoundTime {
         Micros(self.0 / 64)
     }
 
-    /// Whether replication rounds are short enough to delay commands for batching. Longer ones are I/O-bound, and
-    /// better pipelined.
+    /// Whether replication is fast enough that holding commands back to batch them pays off. Slower rounds are
+    /// I/O-bound, so it is better to overlap them.
     #[inline]
     pub fn is_short(&self) -> bool {
         self.get() <= Self::SHORT_ROUND_MAX

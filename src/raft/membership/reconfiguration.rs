@@ -89,7 +89,7 @@ impl Raft {
     /// not promoted, and its recovery may be waiting for a voter that is down.
     pub fn is_member_in_doubt(&self, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.peer(node).is_some_and(|peer| peer.quorum_excluded)
+        leader.peer(node).is_some_and(|peer| peer.is_excluded_from_quorum)
     }
 
     pub(crate) fn check_target_config(
@@ -253,7 +253,7 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             leader.transfer = None;
         }
-        let successor = self.successor(|node| !self.liveness.is_down(node));
+        let successor = self.successor(|node| !self.node_liveness.is_down(node));
         let started = successor.is_some_and(|to| self.transfer(now, to, output).is_ok());
         if !started {
             self.step_down(now, output);

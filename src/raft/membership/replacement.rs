@@ -59,7 +59,7 @@ impl Raft {
         (node, incarnation): (NodeId, Incarnation),
         output: &mut Output,
     ) -> Result<(Term, Index), ReconfigureError> {
-        // A pending promotion does not block the replacement, because it may be waiting for this very node.
+        // Allow the replacement even while a learner's promotion is pending, since that may be waiting for this node.
         self.check_may_reconfigure(|_| false)?;
         let current = self.configuration();
         if !current.is_member(node) || current.incarnation_of(node) == Some(incarnation) {
@@ -76,11 +76,11 @@ impl Raft {
 }
 
 impl Configuration {
-    /// Whether responses from this incarnation (disk) of `node` count in quorums. If the configuration records
-    /// none, the result is `first`: whether this is the only incarnation of the node that the host has ever seen.
+    /// Whether responses from `node` count in quorums when it runs on the disk `incarnation`. If the configuration
+    /// names no disk for it, returns `first`: whether the host has never seen the node with another disk.
     ///
-    /// During the joint change that removes the old incarnation, neither counts: the outgoing voters include the
-    /// old one, but the configuration already records the new one.
+    /// During the joint consensus that removes a replaced disk, neither disk counts: the outgoing voters still mean the
+    /// old one, but the configuration already names the new one.
     pub fn counts(&self, node: NodeId, incarnation: Incarnation, first: bool) -> bool {
         let replaced = self.is_joint() && self.is_staged() && !self.is_incoming(node);
         match self.incarnation_of(node) {

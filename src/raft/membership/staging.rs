@@ -57,13 +57,13 @@ impl Raft {
         if self.state_machine_index.is_none() && self.are_ready_to_vote(&target.voters) {
             return Ok(self.enter_joint(now, wall, target, output));
         }
-        let staged = current.catch_up_config(target);
+        let staged = current.with_new_voters_as_learners(target);
         staged.check()?;
         Ok(self.switch_configuration(now, wall, &staged, output))
     }
 
-    /// Reports the index that the host's state machine has reached, if that can lag behind the applied index, as
-    /// when it merges several logs or waits for the leader's state. `None` means that it never lags.
+    /// Tells Raft the index that the state machine has really reached. It can lag behind Raft's applied index if the
+    /// host merges several logs, or waits for the leader's state. Pass `None` if it never lags.
     pub fn note_state(&mut self, now: Time, index: Option<Index>, output: &mut Output) {
         let was_ready = self.has_applied_config();
         self.state_machine_index = index;
@@ -120,7 +120,7 @@ impl Raft {
                     && peer.config_applied_index >= named_at
             };
             let peer_ready =
-                leader.peer(node).is_some_and(is_caught_up) && !self.liveness.is_down(node);
+                leader.peer(node).is_some_and(is_caught_up) && !self.node_liveness.is_down(node);
             if node == self.config.node { self.has_applied_config() } else { peer_ready }
         };
         let decide = quorum::quorum_value(&Configuration::new(nodes.iter().copied()), is_ready);
@@ -131,7 +131,7 @@ impl Raft {
 
 impl Configuration {
     /// Returns the intermediate configuration in which the new voters of `target` catch up as learners.
-    fn catch_up_config(&self, target: &Self) -> Self {
+    fn with_new_voters_as_learners(&self, target: &Self) -> Self {
         let new = target.voters.iter().filter(|&&node| !self.is_incoming(node));
         let mut learners: Vec<NodeId> = target.learners.iter().chain(new).copied().collect();
         learners.sort_unstable();
@@ -175,7 +175,7 @@ mod tests {
         {
             let (voters, learners) = (node_ids(voters), node_ids(learners));
             let target = Configuration { voters, learners, ..Configuration::default() };
-            let staged = current.catch_up_config(&target);
+            let staged = current.with_new_voters_as_learners(&target);
             assert_eq!(staged.check(), Ok(()), "{staged:?}");
             assert_eq!((&staged.voters, staged.is_joint()), (&current.voters, false));
             assert_eq!(staged.after_promotion(), target);

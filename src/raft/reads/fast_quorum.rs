@@ -17,7 +17,8 @@
 
 use sunstar_base::{Micros, Time};
 
-use crate::state::{Raft, ReadHeartbeatTargets, Role, quorum};
+use crate::state::ReadHeartbeatTargets::{All, Fastest};
+use crate::state::{Raft, Role, quorum};
 use crate::types::Output;
 
 impl Raft {
@@ -30,61 +31,58 @@ impl Raft {
         self.fast_quorum_timeout = Some(patience);
     }
 
-    /// Returns when a pending read falls back from the fastest quorum to all followers. This is included in
-    /// [`Raft::deadline`]; a host with a coarse timer needs a precise one only for this time.
+    /// Returns when the leader stops waiting for its fastest followers to confirm a read, and asks all of them.
+    /// [`Raft::deadline`] includes this time, which is the only one that needs a precise timer.
     pub fn reads_late_at(&self) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
-        let ReadHeartbeatTargets::Fastest { first_round, .. } = leader.read_targets else {
-            return None;
-        };
-        Some(leader.reads.oldest_read_start(first_round)? + self.fast_quorum_timeout?)
+        let Fastest { since_heartbeat_round, .. } = leader.read_targets else { return None };
+        Some(leader.reads.oldest_read_start(since_heartbeat_round)? + self.fast_quorum_timeout?)
     }
 
     /// Confirms the next read with all followers, if the chosen set of fastest ones has expired or is no longer a quorum.
-    pub(crate) fn refresh_read_targets(&mut self, now: Time) {
+    pub(crate) fn reset_stale_read_targets(&mut self, now: Time) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let ReadHeartbeatTargets::Fastest { nodes, expires_at, .. } = &leader.read_targets else {
-            return;
-        };
+        let Fastest { nodes, expires_at, .. } = &leader.read_targets else { return };
         let counts = |node| {
-            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.quorum_excluded);
+            let is_certain = || leader.peer(node).is_some_and(|peer| !peer.is_excluded_from_quorum);
             node == self.config.node
-                || nodes.contains(&node) && is_certain() && !self.liveness.is_down(node)
+                || nodes.contains(&node) && is_certain() && !self.node_liveness.is_down(node)
         };
-        if now >= *expires_at
-            || quorum::quorum_value(self.membership.current(), counts) != Some(true)
-        {
-            leader.read_targets =
-                ReadHeartbeatTargets::All { first_round: leader.reads.latest_round() + 1 };
+        let members = self.membership.current();
+        if now >= *expires_at || quorum::quorum_value(members, counts) != Some(true) {
+            let since_heartbeat_round = leader.reads.latest_round() + 1;
+            leader.read_targets = All { since_heartbeat_round };
         }
     }
 
-    /// If read round `round` went to all followers, sends later rounds only to the voters that acknowledged it first.
+    /// Picks the voters that were fastest to answer the read-index heartbeat `round`, if it went to all followers.
+    /// Later read-index heartbeats go only to them.
     pub(crate) fn choose_read_targets(&mut self, round: u64, begun_at: Time) {
-        // With leases, reads ask all voters: heartbeat rounds are rare, and any voter with a sound clock can back a lease.
+        // With leader leases, always send heartbeats to all voters, not just the fastest quorum. That costs little,
+        // since reads rarely need a heartbeat, and any voter with a sound clock can help to renew the lease.
         let is_enabled = self.fast_quorum_timeout.is_some() && self.config.lease.is_none();
         let Role::Leader(leader) = &mut self.role else { return };
-        let ReadHeartbeatTargets::All { first_round } = leader.read_targets else { return };
-        if !is_enabled || round < first_round {
+        let All { since_heartbeat_round } = leader.read_targets else { return };
+        if !is_enabled || round < since_heartbeat_round {
             return;
         }
         let members = self.membership.current();
         let acked = leader.peers.iter().filter(|peer| peer.acked_read_round >= round);
-        leader.read_targets = ReadHeartbeatTargets::Fastest {
+        leader.read_targets = Fastest {
             nodes: acked.map(|peer| peer.node).filter(|&node| members.is_voter(node)).collect(),
-            first_round: leader.reads.latest_round() + 1,
+            since_heartbeat_round: leader.reads.latest_round() + 1,
             expires_at: begun_at + self.config.heartbeat_interval,
         };
     }
 
-    /// Sends the latest read round to the remaining followers, if the fastest quorum has not responded in time.
-    pub(crate) fn widen_late_read_round(&mut self, now: Time, output: &mut Output) {
+    /// Sends the heartbeat that confirms reads to the other followers, if the fastest quorum has not answered in time.
+    pub(crate) fn broadcast_overdue_read_round(&mut self, now: Time, output: &mut Output) {
         if self.reads_late_at().is_none_or(|deadline| now < deadline) {
             return;
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let round = leader.reads.latest_round();
-        let all_peers = ReadHeartbeatTargets::All { first_round: round };
+        let all_peers = All { since_heartbeat_round: round };
         let old_targets = std::mem::replace(&mut leader.read_targets, all_peers);
         for peer in leader.peers.iter_mut().filter(|peer| !old_targets.includes(peer.node)) {
             sender.send_heartbeat(peer, now, round, output);

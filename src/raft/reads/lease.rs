@@ -64,7 +64,7 @@ impl Raft {
         self.config.lease.map_or(Micros(0), |_| self.config.election_timeout)
     }
 
-    /// With leases, promises leader `to` not to help elect another node for one election timeout.
+    /// With lease reads on, promises the leader `to` that this node will vote for no other for one election timeout.
     pub(crate) fn renew_vote_promise(&mut self, now: Time, to: NodeId) {
         if self.config.lease.is_some() {
             let expires_at = (now + self.config.election_timeout).max(self.vote_promise.expires_at);

@@ -29,7 +29,7 @@ impl Raft {
     /// started then.
     pub fn read(&mut self, now: Time, context: u64, output: &mut Output) -> Result<(), ReadError> {
         match &self.role {
-            Role::Leader(_) if self.holds_lease(now) && self.has_highest_commit() => {
+            Role::Leader(_) if self.holds_lease(now) && self.has_highest_commit_index() => {
                 let index = self.log.commit_index();
                 output.reads.push(ReadState { context, index });
                 Ok(())
@@ -55,14 +55,14 @@ impl Raft {
     }
 
     /// Whether no other member can have a higher commit index than this leader.
-    fn has_highest_commit(&self) -> bool {
+    fn has_highest_commit_index(&self) -> bool {
         self.commit_upper_bound() <= self.log.commit_index()
     }
 
     fn begin_read_round(&mut self, now: Time, origin: ReadOrigin, output: &mut Output) {
         assert!(self.may_serve_reads(), "a read before a commit in term {}", self.term());
         self.wake(now);
-        self.refresh_read_targets(now);
+        self.reset_stale_read_targets(now);
         let index = self.commit_upper_bound();
         let Some((leader, sender)) = self.as_leader() else { return };
         let round = leader.reads.begin_round(now, index, origin);
@@ -75,7 +75,7 @@ impl Raft {
     /// Resends the heartbeats that confirm pending reads, because a new configuration may need other voters.
     pub(crate) fn resend_read_round(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
-        if let Some(awaited_round) = leader.reads.awaited_round() {
+        if let Some(awaited_round) = leader.reads.oldest_pending_round() {
             let round = leader.reads.latest_round();
             for peer in leader.peers.iter_mut().filter(|p| p.acked_read_round < awaited_round) {
                 sender.send_heartbeat(peer, now, round, output);
@@ -96,7 +96,8 @@ impl Raft {
                 None if node == own_id => current,
                 None => 0,
             };
-            quorum::quorum_value(&self.config.read_voters(self.membership.current()), round_of)
+            let voters = self.config.read_voters(self.membership.current());
+            quorum::quorum_value(&voters, round_of)
         };
         let Some(confirmed) = reached(|peer| peer.acked_read_round) else { return };
         assert!(confirmed <= current, "round {confirmed} confirmed, {current} begun");
@@ -167,7 +168,7 @@ impl Raft {
         request: u64,
         output: &mut Output,
     ) {
-        if self.holds_lease(now) && self.has_highest_commit() {
+        if self.holds_lease(now) && self.has_highest_commit_index() {
             let index = Some(self.log.commit_index());
             self.send(from, MessageBody::ReadIndexResponse { request, index }, output);
         } else if matches!(self.role, Role::Leader(_)) && self.may_serve_reads() {
@@ -190,7 +191,7 @@ impl Raft {
         if follower.leader != Some(from) {
             return;
         }
-        let Some(context) = follower.forwarded_reads.take_context(request) else { return };
+        let Some(context) = follower.forwarded_reads.take_answered_read(request) else { return };
         match index {
             Some(index) => output.reads.push(ReadState { context, index }),
             None => output.reads_failed.push(context),

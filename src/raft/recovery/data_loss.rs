@@ -64,7 +64,7 @@ use crate::types::{Bug, Doubt, MessageBody, Output, Standing};
 impl Raft {
     /// Returns which data this replica may have lost, or `None` once it has recovered.
     pub fn doubt(&self) -> Option<Doubt> {
-        self.recovery.as_ref().map(|state| state.possible_loss)
+        self.recovery.as_ref().map(|state| state.possible_data_loss)
     }
 
     pub(crate) fn begin_recovery(&mut self, now: Time, doubt: Doubt) {
@@ -84,7 +84,7 @@ impl Raft {
     pub(crate) fn handle_lost_entries(&mut self, now: Time) {
         if !self.may_have_lost_data() && !self.config.has_bug(Bug::LossGoesUnnoticed) {
             self.begin_recovery(now, Doubt::Votes);
-            self.recovery.as_mut().expect("just begun").is_loss_unreported = true;
+            self.recovery.as_mut().expect("just begun").must_report_loss_to_host = true;
         }
     }
 
@@ -95,7 +95,7 @@ impl Raft {
     #[inline]
     pub fn take_noticed_loss(&mut self) -> Option<Doubt> {
         let state = self.recovery.as_mut()?;
-        take(&mut state.is_loss_unreported).then_some(state.possible_loss)
+        take(&mut state.must_report_loss_to_host).then_some(state.possible_data_loss)
     }
 
     /// Whether this replica may have lost data, and so must count in no quorum.
@@ -118,7 +118,7 @@ impl Raft {
         state.retry_at = next;
         self.discover_leader(now, output);
         let Some(state) = &self.recovery else { return };
-        let is_pending = |voter: &NodeId| !state.is_done_with_voter(*voter);
+        let is_pending = |voter: &NodeId| !state.needs_no_response_from(*voter);
         let voters = self.membership.current().other_voters(self.config.node);
         let pending: Vec<NodeId> = voters.filter(is_pending).collect();
         let leader =
@@ -134,8 +134,9 @@ impl Raft {
         let (leader, term, has_target) =
             (self.leader(), self.hard_state.term, self.has_catch_up_target());
         let Some(state) = &mut self.recovery else { return };
-        if let Some(leader) = leader.filter(|_| !has_target && state.leader_query_term < term) {
-            state.leader_query_term = term;
+        let needs_query = !has_target && state.last_queried_leader_term < term;
+        if let Some(leader) = leader.filter(|_| needs_query) {
+            state.last_queried_leader_term = term;
             self.send_recovery_query(leader, output);
         }
         if self.is_bootstrapping() {
@@ -150,63 +151,65 @@ impl Raft {
                 self.send_append_ack(leader, matched, output);
             }
         } else {
-            self.skip_lost_term_voters(now);
+            self.skip_voters_unsure_of_term(now);
         }
     }
 
-    /// Restarts the query for peers' terms, skipping voters that lost their own term if only they block recovery.
-    /// Earlier responses are discarded, because they may predate an election that a skipped voter won before it lost
-    /// its disk.
-    fn skip_lost_term_voters(&mut self, now: Time) {
+    /// If recovery waits only for voters that lost their own stored term, asks for the peers' terms again without them.
+    /// Earlier responses are discarded, because they may predate an election that such a voter won before it lost its
+    /// disk.
+    fn skip_voters_unsure_of_term(&mut self, now: Time) {
         let Some(state) = &self.recovery else { return };
         if self.has_catch_up_target()
             && !self.is_term_recovered()
-            && self.has_voter_terms_except(&state.lost_term_voters)
+            && self.have_voters_reported_terms(&state.voters_unsure_of_term)
         {
             let state = self.recovery.as_mut().expect("seen above");
-            state.skipped_voters.clone_from(&state.lost_term_voters);
-            state.intact_term_voters.clear();
+            state.voters_no_longer_awaited.clone_from(&state.voters_unsure_of_term);
+            state.voters_with_intact_term.clear();
             state.request_id = state.request_id.wrapping_add(1).max(UNSOLICITED_RESPONSE_ID + 1);
             (state.catch_up_target, state.retry_at) = (None, now);
         }
     }
 
     /// Whether all other voters, apart from `exceptions`, have reported an intact stored term, and they form a quorum.
-    fn has_voter_terms_except(&self, exceptions: &[NodeId]) -> bool {
-        let Some(Recovery { intact_term_voters: intact, .. }) = &self.recovery else { return true };
+    fn have_voters_reported_terms(&self, exceptions: &[NodeId]) -> bool {
+        let Some(state) = &self.recovery else { return true };
+        let intact = &state.voters_with_intact_term;
         let members = self.membership.current();
         let is_accounted_for = |voter| intact.contains(&voter) || exceptions.contains(&voter);
         members.other_voters(self.config.node).all(is_accounted_for)
             && quorum::quorum_value(members, |voter| intact.contains(&voter)) == Some(true)
     }
 
-    /// Restarts the query for peers' terms once a leader is known, with a request ID derived from the leader's messages.
+    /// Once a leader is known, asks the peers for their terms again, under a new ID derived from the leader's messages.
     fn restart_recovery_query(&mut self, now: Time) {
         let (Some(id_source), Some(_)) = (&self.request_id_source, self.leader()) else { return };
         if let Some(state) = self.recovery.as_mut().filter(|state| state.needs_new_request_id) {
-            // Keep the voters that reported an empty disk: an initial voter that missed the first election needs them.
+            // Keep the list of voters with an empty disk: an initial voter that missed the first election needs it.
             let (initial_voters, blank_disk_voters) =
                 (take(&mut state.initial_voters), take(&mut state.blank_disk_voters));
-            let fresh = Recovery::new(now, state.possible_loss, id_source.recovery_query_id());
-            let is_loss_unreported = state.is_loss_unreported;
-            *state = Recovery { is_loss_unreported, initial_voters, blank_disk_voters, ..fresh };
+            let fresh = Recovery::new(now, state.possible_data_loss, id_source.recovery_query_id());
+            let must_report_loss_to_host = state.must_report_loss_to_host;
+            *state =
+                Recovery { must_report_loss_to_host, initial_voters, blank_disk_voters, ..fresh };
         }
     }
 
     /// Resends a recovery query (`Survey`) that the reset of the connection to `peer` may have lost.
     pub(crate) fn retry_recovery_after_reset(&mut self, peer: NodeId, output: &mut Output) {
         if let Some(state) = &mut self.recovery {
-            state.peers_queried_back.retain(|queried| *queried != peer);
+            state.voters_queried_in_return.retain(|queried| *queried != peer);
         }
         self.resend_recovery_query(peer, output);
     }
 
     /// Sends a recovery query (`Survey`) to a peer whose own query shows that it has become reachable.
-    fn query_reachable_peer(&mut self, peer: NodeId, output: &mut Output) {
+    fn send_recovery_query_to_peer(&mut self, peer: NodeId, output: &mut Output) {
         let is_pending = self.unheard().any(|voter| voter == peer);
         let Some(state) = &mut self.recovery else { return };
-        if is_pending && !state.peers_queried_back.contains(&peer) {
-            state.peers_queried_back.push(peer);
+        if is_pending && !state.voters_queried_in_return.contains(&peer) {
+            state.voters_queried_in_return.push(peer);
             self.send_recovery_query(peer, output);
         }
     }
@@ -214,7 +217,7 @@ impl Raft {
     fn resend_recovery_query(&mut self, peer: NodeId, output: &mut Output) {
         let voter = self.membership.current().is_voter(peer);
         let is_pending =
-            self.recovery.as_ref().is_some_and(|it| voter && !it.is_done_with_voter(peer));
+            self.recovery.as_ref().is_some_and(|it| voter && !it.needs_no_response_from(peer));
         let needs_target = self.leader() == Some(peer) && !self.has_catch_up_target();
         if self.may_have_lost_data() && (is_pending || needs_target) {
             self.send_recovery_query(peer, output);
@@ -233,7 +236,7 @@ impl Raft {
             && let Some(peer) = leader.peer_mut(from)
         {
             // Mark the follower as recovering, so that even an idle group keeps sending heartbeats until it is repaired.
-            peer.quorum_excluded = true;
+            peer.is_excluded_from_quorum = true;
         }
         let last = (self.log.last_term(), self.log.last_index());
         let (certain, blank) = match self.doubt() {
@@ -245,7 +248,7 @@ impl Raft {
         let standing = Standing { certain, blank, last: is_leader.then_some(last) };
         let body = MessageBody::SurveyResponse { request, standing };
         output.messages_after_durable.push(self.build_message(from, body));
-        self.query_reachable_peer(from, output);
+        self.send_recovery_query_to_peer(from, output);
     }
 
     /// Records a response to this replica's recovery query. `term` is the sender's, already adopted if higher.
@@ -259,7 +262,7 @@ impl Raft {
         output: &mut Output,
     ) {
         if request == UNSOLICITED_RESPONSE_ID {
-            // Ignore an unsolicited response, but resend the recovery query, which its sender may have missed.
+            // A new group's voter announces that it can vote. That is no answer, but it may have missed our query: resend.
             self.resend_recovery_query(from, output);
             return self.campaign_if_preferred(now, output);
         }
@@ -279,10 +282,10 @@ impl Raft {
     fn send_recovery_query(&mut self, to: NodeId, output: &mut Output) {
         let Some(state) = &self.recovery else { return };
         let body = MessageBody::Survey { request: state.request_id };
-        match state.possible_loss {
+        match state.possible_data_loss {
             Doubt::Entries => self.send_to_leader(to, body, output),
-            // Send without first persisting the restart counter. It was lost too, so no write would make the request ID
-            // unique.
+            // Persisting the restart counter first normally makes the request ID unique. Here that counter was lost
+            // along with the votes, so the write would not help: send at once.
             Doubt::Votes | Doubt::Blank => self.send(to, body, output),
         }
     }
@@ -297,12 +300,12 @@ impl Raft {
     fn is_term_recovered(&self) -> bool {
         let Some(state) = &self.recovery else { return true };
         let mut voters = self.membership.current().other_voters(self.config.node);
-        voters.all(|voter| state.is_done_with_voter(voter))
-            || self.has_voter_terms_except(&state.skipped_voters)
+        voters.all(|voter| state.needs_no_response_from(voter))
+            || self.have_voters_reported_terms(&state.voters_no_longer_awaited)
             || self.config.has_bug(Bug::DoubtNeedsNoSurvey)
     }
 
-    /// Whether this empty replica's disk ID is committed as a new learner, which proves that it has never voted.
+    /// Whether a committed configuration lists this empty replica's disk as a new learner, proving that it never voted.
     fn is_new_incarnation(&self) -> bool {
         let (own_id, incarnation) = (self.config.node, self.config.incarnation);
         let members = self.membership.current();
@@ -313,7 +316,7 @@ impl Raft {
             && (!members.is_voter(own_id) || self.config.has_bug(Bug::NamedReplicaIsCertain))
     }
 
-    /// Returns the leader's index that recovery from data loss must reach, or `None` while the local log lacks it.
+    /// Returns the index up to which a replica that lost data had to catch up, once its log has it; otherwise `None`.
     fn reached_recovery_index(&self) -> Option<Index> {
         let target = self.recovery.as_ref()?.catch_up_target?;
         let has_entry =
@@ -331,7 +334,7 @@ impl Raft {
         let is_new_group = initial.contains(&own_id)
             && initial.iter().copied().all(is_blank)
             && (initial.len() > 1 || self.hard_state.term == Term(0));
-        state.possible_loss == Doubt::Blank
+        state.possible_data_loss == Doubt::Blank
             && (is_new_group || self.config.has_bug(Bug::PastConfigurationIsAFirstStart))
             && members.is_voter(own_id)
             && members.other_voters(own_id).all(is_blank)
@@ -342,14 +345,14 @@ impl Raft {
         let voters = self.membership.current().other_voters(self.config.node);
         voters.filter(|voter| {
             let responded = |state: &Recovery| {
-                state.is_done_with_voter(*voter) || state.blank_disk_voters.contains(voter)
+                state.needs_no_response_from(*voter) || state.blank_disk_voters.contains(voter)
             };
             self.recovery.as_ref().is_some_and(|state| !responded(state))
         })
     }
 
-    /// Announces to the voters of a new group that this replica can vote, so that the preferred leader campaigns at once.
-    /// The host calls this if it starts such a replica without `Stored::doubt`; otherwise it happens automatically.
+    /// Tells a new group's voters that this replica can vote, so that the preferred leader campaigns at once. Call it
+    /// if the replica starts with no suspected data loss (`Stored::doubt`); otherwise Raft sends this by itself.
     pub fn tell_certain(&self, output: &mut Output) {
         for voter in self.membership.current().other_voters(self.config.node) {
             let standing = Standing { certain: true, blank: true, last: None };
@@ -368,9 +371,9 @@ impl Raft {
 
     /// Ends the recovery from data loss, so that this replica votes and counts in quorums again.
     fn end_recovery(&mut self, now: Time, output: &mut Output) {
-        let Some(Recovery { possible_loss, .. }) = self.recovery.take() else { return };
+        let Some(Recovery { possible_data_loss, .. }) = self.recovery.take() else { return };
         assert!(matches!(self.role, Role::Follower(_)), "a {:?} was in doubt", self.role());
-        if possible_loss != Doubt::Entries {
+        if possible_data_loss != Doubt::Entries {
             if self.hard_state.term > Term(0) {
                 // Rule: the current term's vote counts as spent. Otherwise a lost vote could be cast a second time.
                 self.hard_state.vote = self.hard_state.vote.or(Some(self.config.node));
@@ -383,5 +386,5 @@ impl Raft {
     }
 }
 
-/// The request ID of the unsolicited `SurveyResponse` with which a new group's voter announces that it can vote.
+/// The request ID of a `SurveyResponse` that answers no request: a new group's voter sends it to say it can vote.
 const UNSOLICITED_RESPONSE_ID: u64 = 0;

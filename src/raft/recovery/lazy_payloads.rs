@@ -25,12 +25,12 @@ impl Raft {
     /// # Panics
     /// If `lengths` does not end with the log, or `first` is committed.
     pub fn leave_on_disk(&mut self, first: Index, lengths: &[usize]) {
-        self.log.mark_payloads_on_disk(first, lengths);
+        self.log.mark_payloads_unloaded(first, lengths);
     }
 
     /// Returns the index range of the entries whose payloads have yet to be loaded from disk.
     pub fn unloaded(&self) -> Option<RangeInclusive<Index>> {
-        self.log.unloaded_range()
+        self.log.unloaded_payload_range()
     }
 
     /// Returns the approximate size of the entries after `index`, up to the first whose payload is not loaded yet.

@@ -63,7 +63,7 @@ impl Raft {
         if let Some(non_member) = configuration.voters.iter().find(is_outsider) {
             return Err(ForceError::NotAMember(*non_member));
         }
-        // The term must not overflow in two increments: for the forced configuration entry, and for the next election.
+        // Check that the term can grow by two: for the entry that forces the new voters, and for the next election.
         let next = self.hard_state.term.0.checked_add(2).ok_or(ForceError::NoTerm)?;
         let (term, index) = (Term(next - 1), self.log.last_index().next());
         let timestamp = self.log.next_timestamp(self.log.last_timestamp());
@@ -72,7 +72,7 @@ impl Raft {
         // The replica votes for itself, because no other node may append entries in this term.
         self.hard_state = HardState { term, vote: Some(node) };
         output.hard_state = Some(self.hard_state);
-        // Recovery from data loss is abandoned, because the peers that it needs may be gone.
+        // If this replica was recovering lost data from its peers, stop, because those peers may be gone for good.
         output.doubt_ended |= self.recovery.take().is_some();
         self.membership.append(&entry);
         persist_entry(&entry, output);

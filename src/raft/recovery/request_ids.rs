@@ -29,18 +29,16 @@
 
 use sunstar_base::{NodeId, Term, Time};
 
-use crate::state::{RUN_ID_SHIFT, Raft, RequestGate, hash_words, next_restart_marker};
+use crate::state::{RUN_ID_SHIFT, Raft, RequestGate, hash_u64s, next_restart_counter_vote};
 use crate::types::{Bug, MessageBody, Output};
 
 impl Raft {
     /// Chooses the first ID of forwarded proposals and reads, unless it is already chosen.
     pub(crate) fn init_request_ids(&mut self, now: Time) {
-        let Some(source) = self.request_id_source.as_mut().filter(|source| !source.is_initialized)
-        else {
-            return;
-        };
+        let source = self.request_id_source.as_mut().filter(|source| !source.is_initialized);
+        let Some(source) = source else { return };
         source.is_initialized = true;
-        self.last_read_id = hash_words([source.id_seed, now.0]) >> u32::BITS << RUN_ID_SHIFT;
+        self.last_read_id = hash_u64s([source.id_seed, now.0]) >> u32::BITS << RUN_ID_SHIFT;
         self.forwarding.set_first_request_id(self.last_read_id);
     }
 
@@ -57,27 +55,29 @@ impl Raft {
         let Some(mut gate) = gate else { return self.send(leader, body, output) };
         if self.hard_state == gate.initial_hard_state && !self.config.has_bug(Bug::LifeNotRecorded)
         {
-            self.hard_state.vote = Some(next_restart_marker(self.hard_state.vote));
+            self.hard_state.vote = Some(next_restart_counter_vote(self.hard_state.vote));
             output.hard_state = Some(self.hard_state);
         }
         let request = self.build_message(leader, body);
         if self.config.has_bug(Bug::RequestBeforeLifeIsRecorded) {
             return output.messages.push(request);
         }
-        gate.held_requests.push(request);
-        // A message to itself tells this replica when its hard state is durable. Send one per request, as some may be lost.
-        let sync_message = MessageBody::Survey { request: gate.durability_marker_id };
+        gate.requests_awaiting_sync.push(request);
+        // To learn when the hard state is durable, the replica queues a message to itself, which is sent only after the
+        // write. It does so for every request, because such a message may be lost.
+        let sync_message = MessageBody::Survey { request: gate.durable_signal_message_id };
         output.messages_after_durable.push(self.build_message(self.config.node, sync_message));
         self.request_id_source.as_mut().expect("it was unrecorded").request_gate = Some(gate);
     }
 
-    /// Sends the delayed requests once this replica's message to itself shows that the new hard state is durable.
+    /// Sends the requests that were held back until the new hard state is on disk. The replica learns that from a
+    /// message to itself, which is delivered only after the write.
     pub(crate) fn handle_hard_state_synced(&mut self, sync_id: u64, output: &mut Output) {
-        self.release_requests_if(|gate| gate.durability_marker_id == sync_id, output);
+        self.release_requests_if(|gate| gate.durable_signal_message_id == sync_id, output);
     }
 
-    /// Releases delayed requests once an entry of a new `term` is durable, as a restart can no longer reuse their IDs.
-    pub(crate) fn handle_durable_term(&mut self, term: Term, output: &mut Output) {
+    /// Sends the held-back requests once an entry of a new `term` is durable: a restart can then not reuse their IDs.
+    pub(crate) fn release_requests_on_new_term(&mut self, term: Term, output: &mut Output) {
         self.release_requests_if(|gate| term > gate.initial_hard_state.term, output);
     }
 
@@ -88,7 +88,7 @@ impl Raft {
     ) {
         let Some(id_source) = &mut self.request_id_source else { return };
         if let Some(gate) = id_source.request_gate.take_if(|gate| is_durable(gate)) {
-            output.messages.extend(gate.held_requests);
+            output.messages.extend(gate.requests_awaiting_sync);
         }
     }
 }

@@ -61,7 +61,7 @@ impl Raft {
             hard_state,
             log,
             membership,
-            liveness: Liveness::default(),
+            node_liveness: Liveness::default(),
             vote_promise,
             non_member_contacts: NonMemberContacts::default(),
             recovery: None,

@@ -12,28 +12,27 @@
 
 use sunstar_base::{Index, NodeId, Term};
 
-use crate::state::{LeaderSender, Progress};
+use crate::state::{LeaderMessageBuilder, Progress};
 use crate::types::{Entry, Message, MessageBody, Output};
 
-impl LeaderSender<'_> {
+impl LeaderMessageBuilder<'_> {
     /// Adds new entries to the follower's last message in `output`, if that is an append ending just before them.
     pub(crate) fn extend_last_append(&self, peer: &mut Progress, output: &mut Output) {
         if self.log.entry(peer.next_index).is_none() {
             return;
         }
-        let Some(capacity) = peer.last_append_capacity(self.config) else { return };
+        let Some(capacity) = peer.free_bytes_in_last_append(self.config) else { return };
         let previous = peer.next_index.previous();
         let last = last_message_to(peer.node, output);
-        let Some(entries) = last.and_then(|last| entries_up_to(last, self.term, previous)) else {
-            return;
-        };
+        let entries = last.and_then(|last| entries_up_to(last, self.term, previous));
+        let Some(entries) = entries else { return };
         let count = entries.len();
         let entries_max = self.config.message_entries_max;
         let bytes = self.log.read_entries(peer.next_index, capacity, entries_max, entries);
         let added = entries.len() - count;
         if added > 0 {
             assert_eq!(entries[count].index, peer.next_index, "a gap in a joined append");
-            peer.append_extended(previous.plus(added as u64), bytes);
+            peer.extend_last_append(previous.plus(added as u64), bytes);
         }
     }
 }

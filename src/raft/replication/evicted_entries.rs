@@ -22,7 +22,7 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{LeaderSender, Progress, Raft};
+use crate::state::{LeaderMessageBuilder, Progress, Raft};
 use crate::types::{EntriesRequest, Entry, Output};
 
 impl Raft {
@@ -31,7 +31,7 @@ impl Raft {
     /// # Panics
     /// If a dropped entry is not applied yet.
     pub(crate) fn handle_evicted(&mut self, keep_from: Index, stored_from: Index) {
-        self.log.evict(keep_from, stored_from);
+        self.log.evict_entries_before(keep_from, stored_from);
         self.membership.discard_before(self.log.base_index());
     }
 
@@ -54,10 +54,11 @@ impl Raft {
         }
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(peer) = leader.peer_mut(to) else { return };
-        if peer.disk_fetch.pending_from.take_if(|pending_from| *pending_from == from).is_none() {
+        let pending = &mut peer.disk_fetch.pending_first_index;
+        if pending.take_if(|first| *first == from).is_none() {
             return;
         }
-        // Entries that are also in memory are skipped, because they may have been overwritten since the read.
+        // Drop the entries read from disk that are also in memory: the log may have replaced them since the read.
         let log = sender.log;
         let is_old = |entry: &&Entry| entry.index <= log.base_index();
         let is_unloaded = |it: &Entry| log.is_unloaded(it.index) && log.matches(it.index, it.term);
@@ -66,16 +67,16 @@ impl Raft {
             let base = sender.log.base_term();
             assert!(*term <= base, "read {index} of term {term}, but the log goes on in {base}");
         }
-        if !sender.send_fetched(peer, &entries, now, output) {
+        if !sender.send_fetched_entries(peer, &entries, now, output) {
             sender.send_appends(peer, now, output);
         }
     }
 }
 
-impl LeaderSender<'_> {
+impl LeaderMessageBuilder<'_> {
     /// Asks the host to read a follower's next entries from disk, or to send a snapshot if the disk lacks them.
     pub(crate) fn fetch_from_disk(&self, peer: &mut Progress, now: Time, output: &mut Output) {
-        if peer.disk_fetch.pending_from.is_some() {
+        if peer.disk_fetch.pending_first_index.is_some() {
             return;
         }
         let previous = peer.next_index.previous();
@@ -88,7 +89,7 @@ impl LeaderSender<'_> {
         if !self.log.is_only_on_disk(from) && !self.log.is_unloaded(from) {
             return Self::request_snapshot(peer, now, output);
         }
-        peer.disk_fetch.pending_from = Some(from);
+        peer.disk_fetch.pending_first_index = Some(from);
         let bytes_max = self.config.message_bytes_max;
         output.entries_wanted.push(EntriesRequest { to: peer.node, from, bytes_max });
     }
@@ -100,7 +101,7 @@ impl LeaderSender<'_> {
 
     /// Sends entries read from disk, from the follower's next index on, while its window allows. Returns whether
     /// any were sent; if so, the follower's response triggers the next read.
-    fn send_fetched(
+    fn send_fetched_entries(
         &self,
         peer: &mut Progress,
         read: &[Entry],
@@ -117,9 +118,8 @@ impl LeaderSender<'_> {
             let Some(previous_term) = self.term_if_loaded(peer, previous_index) else { break };
             let rest = read.partition_point(|entry| entry.index < peer.next_index);
             let entries = self.entries_that_fit(&read[rest..]);
-            let Some(last) = entries.last().filter(|_| entries[0].index == peer.next_index) else {
-                break;
-            };
+            let last = entries.last().filter(|_| entries[0].index == peer.next_index);
+            let Some(last) = last else { break };
             peer.disk_fetch.last_read_entry = Some((last.index, last.term));
             peer.append_sent(now, last.index, entries.iter().map(Entry::cost).sum());
             let append = self.build_append(previous_index, previous_term, entries.to_vec());

@@ -36,7 +36,7 @@ impl Raft {
         // Rule: the entry before the new ones must match. Otherwise two logs could share an entry but differ before it,
         // which violates Log Matching.
         if !self.log.matches(previous.index, previous.term) {
-            if (Index(1)..=self.follower_state().heartbeat_commit).contains(&previous.index) {
+            if (Index(1)..=self.follower_state().heartbeat_commit_index).contains(&previous.index) {
                 self.handle_lost_entries(now);
             }
             return self.reject_append(from, previous.index, previous.term, output);
@@ -48,7 +48,7 @@ impl Raft {
         }
         assert!(self.log.matches(proven_index, proven_term), "logs differ at {proven_index}");
         let follower = self.follower_state();
-        follower.leader_match_index = follower.leader_match_index.max(proven_index);
+        follower.last_index_matching_leader = follower.last_index_matching_leader.max(proven_index);
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "stores an entry of term {last_term} in {term}");
         // Rule: a follower commits and acknowledges only the prefix that this append proves to match. Later entries
@@ -77,10 +77,10 @@ impl Raft {
             self.handle_lost_entries(now);
         }
         let follower = self.follower_state();
-        follower.heartbeat_commit = follower.heartbeat_commit.max(commit_index);
+        follower.heartbeat_commit_index = follower.heartbeat_commit_index.max(commit_index);
         // A heartbeat commits only entries that this replica has acknowledged. But a rolled-back disk may hold an earlier
         // leader's entries at those indexes, unless an append has proven a match or the log ends in the current term.
-        let is_proven = commit_index <= follower.leader_match_index
+        let is_proven = commit_index <= follower.last_index_matching_leader
             || self.log.last_term() == self.hard_state.term
             || self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         if is_proven && commit_index <= self.log.last_index() && !self.may_have_lost_data() {
@@ -88,7 +88,7 @@ impl Raft {
         }
         let commit_index = self.log.commit_index();
         let promised = self.vote_promise_duration();
-        let provisional = self.is_excluded_from_quorums();
+        let provisional = self.is_excluded_from_quorum();
         let clock = now;
         let body =
             MessageBody::HeartbeatResponse { round, commit_index, promised, clock, provisional };
@@ -99,7 +99,7 @@ impl Raft {
     /// Accepts `from` as this term's leader and resets the election timer. Returns false if the term has another leader.
     fn accept_leader(&mut self, now: Time, from: NodeId, output: &mut Output) -> bool {
         let election_at = now + self.follower_election_timeout(Some(from));
-        let run_id = self.liveness.run_id(from);
+        let run_id = self.node_liveness.run_id(from);
         self.waiters.extend_deadline(now + self.proposal_timeout());
         match &mut self.role {
             Role::Follower(follower) if follower.leader == Some(from) => {
@@ -167,7 +167,7 @@ impl Raft {
     }
 
     pub(crate) fn append_response(&self, match_index: Index) -> MessageBody {
-        let (provisional, partial) = (self.is_excluded_from_quorums(), !self.has_applied_config());
+        let (provisional, partial) = (self.is_excluded_from_quorum(), !self.has_applied_config());
         MessageBody::AppendResponse { match_index, provisional, partial }
     }
 
@@ -176,7 +176,7 @@ impl Raft {
         let hint_index = rejected_index.min(self.log.last_index());
         let hint_index = self.log.last_possible_match(hint_index, term);
         let hint_term = self.log.term_at(hint_index).expect("at the base or after it");
-        // The entry suggested to the leader must not have a term above `term`, or its probes would be rejected for ever.
+        // The leader retries from the hinted entry. If its term were above `term`, every retry would be rejected too.
         let at_base = hint_index == self.log.base_index();
         assert!(hint_term <= term || at_base, "hints at term {hint_term}, asked for {term}");
         let provisional = self.may_have_lost_data();

@@ -40,7 +40,8 @@ impl Raft {
         if self.config.counts_everywhere { self.log.last_index() } else { self.log.commit_index() }
     }
 
-    /// With `counts_everywhere`, acknowledges entries to all peers but `leader`, so that they compute the commit index.
+    /// If `counts_everywhere` is set, sends the acknowledgement to every member besides `leader`, so that followers can
+    /// count a majority and advance their commit index themselves.
     pub(crate) fn broadcast_ack(&self, leader: NodeId, match_index: Index, output: &mut Output) {
         if !self.config.counts_everywhere {
             return;
@@ -49,8 +50,7 @@ impl Raft {
         for other in others.filter(|&other| other != leader) {
             let message = self.build_message(other, self.append_response(match_index));
             if leader == self.config.node {
-                // A leader broadcasts its acknowledgement only after its own write is durable, so it need not wait for
-                // the disk.
+                // Send at once: a leader gets here only after its own write is durable. A follower must wait for its disk.
                 output.messages.push(message);
             } else {
                 output.messages_after_durable.push(message);
@@ -76,8 +76,8 @@ impl Raft {
             return;
         }
         let members = self.config.commit_voters(self.membership.current());
-        let reached = quorum::quorum_value(&members, |node| peer_acks.match_index(node));
-        let Some(reached) = reached else { return };
+        let acked_index = |node| peer_acks.match_index(node);
+        let Some(reached) = quorum::quorum_value(&members, acked_index) else { return };
         let index = reached.min(self.log.last_index());
         let any_term = self.config.has_bug(Bug::OldTermsCommitByCounting);
         if any_term || self.log.matches(index, self.hard_state.term) {

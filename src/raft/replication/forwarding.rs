@@ -58,7 +58,7 @@ impl Raft {
     ) {
         let waiter = Waiter::new(context, wait_for);
         if target.check().is_err() {
-            return waiter.report(Outcome::Rejected(Refusal::Invalid), output);
+            return waiter.report_outcome(Outcome::Rejected(Refusal::Invalid), output);
         }
         self.submit_entry(now, wall, EntryKind::Configuration, target.encode(), waiter, output);
     }
@@ -90,17 +90,18 @@ impl Raft {
         output: &mut Output,
     ) {
         if self.waiters.count() + self.forwarding.pending.len() >= self.config.waiters_max {
-            return waiter.report(Outcome::Rejected(Refusal::Overloaded), output);
+            return waiter.report_outcome(Outcome::Rejected(Refusal::Overloaded), output);
         }
         if let (Role::Follower(_), Some(leader)) = (&self.role, self.leader()) {
             let deadline = now + self.proposal_timeout();
             let checked = self.request_id_source.is_some()
                 && !self.config.has_bug(Bug::AnyEntryIsTheSubmittedOne);
             // Only commands get a checksum, because the leader rewrites the payload of a membership change.
-            let checksum = (checked && kind == EntryKind::Command).then(|| crc32c(&payload));
+            let forwarded_command_crc =
+                (checked && kind == EntryKind::Command).then(|| crc32c(&payload));
             self.init_request_ids(now);
-            let request =
-                self.forwarding.add_pending(leader, Waiter { checksum, ..waiter }, deadline);
+            let waiter = Waiter { forwarded_command_crc, ..waiter };
+            let request = self.forwarding.add_pending(leader, waiter, deadline);
             let body = MessageBody::Propose { request, kind, payload };
             return self.send_to_leader(leader, body, output);
         }
@@ -109,7 +110,7 @@ impl Raft {
             Ok((term, index)) => {
                 self.add_waiter(now, AppendedProposal { term, index, waiter }, output);
             }
-            Err(refusal) => waiter.report(Outcome::Rejected(refusal), output),
+            Err(refusal) => waiter.report_outcome(Outcome::Rejected(refusal), output),
         }
     }
 
@@ -137,8 +138,8 @@ impl Raft {
         // Rule: a possible duplicate gets no response. Accepting it could apply a command twice, and rejecting it could
         // report a committed command as failed.
         let skips_dedup = self.config.has_bug(Bug::CopiesAreProposedAgain);
-        let maybe_duplicate =
-            term <= self.forwarding.startup_term || !self.forwarding.record_if_new(from, request);
+        let maybe_duplicate = term <= self.forwarding.term_at_startup
+            || !self.forwarding.record_if_new(from, request);
         if maybe_duplicate && !skips_dedup {
             return;
         }
@@ -169,7 +170,7 @@ impl Raft {
             Ok((term, index)) => {
                 self.add_waiter(now, AppendedProposal { term, index, waiter }, output);
             }
-            Err(refusal) => waiter.report(Outcome::Rejected(refusal), output),
+            Err(refusal) => waiter.report_outcome(Outcome::Rejected(refusal), output),
         }
     }
 }

@@ -11,17 +11,18 @@ use sunstar_base::{Bytes, Index, Micros, NodeId, Term, Time, WallTime};
 use crate::state::{ClockSample, HeartbeatAction, Raft, Role, persist_entry, quorum};
 use crate::types::{Bug, Entry, EntryKind, MessageBody, Output, ProposeError, SnapshotRequest};
 
+#[derive(Clone, Copy)]
 pub(crate) struct HeartbeatAck {
     pub(crate) round: u64,
     pub(crate) commit_index: Index,
     pub(crate) lease_duration: Micros,
     pub(crate) follower_time: Time,
-    pub(crate) quorum_excluded: bool,
+    pub(crate) is_excluded_from_quorum: bool,
 }
 
 pub(crate) struct AppendAck {
     pub(crate) match_index: Index,
-    pub(crate) quorum_excluded: bool,
+    pub(crate) is_excluded_from_quorum: bool,
     pub(crate) is_config_unapplied: bool,
 }
 
@@ -29,7 +30,7 @@ pub(crate) struct AppendRejection {
     pub(crate) rejected_index: Index,
     pub(crate) hint_index: Index,
     pub(crate) hint_term: Term,
-    pub(crate) recovering: bool,
+    pub(crate) may_lack_data: bool,
 }
 
 impl Raft {
@@ -90,7 +91,7 @@ impl Raft {
         index: Index,
         output: &mut Output,
     ) {
-        self.handle_durable_term(term, output);
+        self.release_requests_on_new_term(term, output);
         let last = self.log.last_index();
         if term != self.hard_state.term && !self.config.has_bug(Bug::CompletionOfAnyTerm) {
             return;
@@ -152,10 +153,10 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendAck { match_index, quorum_excluded, is_config_unapplied }: AppendAck,
+        AppendAck { match_index, is_excluded_from_quorum, is_config_unapplied }: AppendAck,
         output: &mut Output,
     ) {
-        let counts = !quorum_excluded || self.config.has_bug(Bug::ProvisionalAcksCount);
+        let counts = !is_excluded_from_quorum || self.config.has_bug(Bug::ProvisionalAcksCount);
         if counts {
             self.record_peer_ack(from, match_index, output);
         }
@@ -170,7 +171,7 @@ impl Raft {
         if counts && !is_config_unapplied {
             peer.config_applied_index = peer.config_applied_index.max(match_index);
         }
-        peer.acknowledge(now, match_index, sender.log.min_previous_index());
+        peer.acknowledge(now, match_index, sender.log.lowest_previous_index());
         sender.send_appends(peer, now, output);
         if advanced {
             self.maybe_commit(now, output);
@@ -189,17 +190,17 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        AppendRejection { rejected_index, hint_index, hint_term, recovering }: AppendRejection,
+        AppendRejection { rejected_index, hint_index, hint_term, may_lack_data }: AppendRejection,
         output: &mut Output,
     ) {
         let Some((leader, sender)) = self.as_leader() else { return };
         let Some(peer) = leader.peer_mut(from) else { return };
-        peer.record_response(now, recovering);
+        peer.record_response(now, may_lack_data);
         let resume_after = sender.log.last_possible_match(hint_index, hint_term);
         if sender.config.has_bug(Bug::RefusalBelowMatch) {
             peer.next_index = resume_after.next();
         }
-        if recovering {
+        if may_lack_data {
             peer.lower_match_index(resume_after);
         }
         if peer.awaits_snapshot() && !sender.config.has_bug(Bug::LostSnapshotStaysLost) {
@@ -216,19 +217,20 @@ impl Raft {
         &mut self,
         now: Time,
         from: NodeId,
-        HeartbeatAck { round, commit_index, lease_duration, follower_time: clock, quorum_excluded }: HeartbeatAck,
+        ack: HeartbeatAck,
         output: &mut Output,
     ) {
+        let HeartbeatAck { round, commit_index, lease_duration, is_excluded_from_quorum, .. } = ack;
         let Some((leader, sender)) = self.as_leader() else { return };
         let current_round = leader.reads.latest_round();
         let begun_at = leader.reads.round_start_time(round);
         let any = sender.config.has_bug(Bug::AnyAnswerConfirmsReads);
         let round = if any { current_round } else { round };
         let Some(peer) = leader.peer_mut(from) else { return };
-        peer.record_response(now, quorum_excluded);
+        peer.record_response(now, is_excluded_from_quorum);
         peer.reported_commit_index = commit_index;
         let within_drift = sender.config.lease.is_some_and(|lease| {
-            let sample = ClockSample { received_at: now, voter_time: clock };
+            let sample = ClockSample { received_at: now, voter_time: ack.follower_time };
             peer.clock_drift.check_sample(sample, begun_at, lease, sender.config.election_timeout)
                 || sender.config.has_bug(Bug::ClocksNotCompared)
         });
@@ -238,7 +240,7 @@ impl Raft {
             sender.send_probe(peer, now, output);
         }
         sender.send_appends(peer, now, output);
-        if !quorum_excluded && round <= current_round && round > peer.acked_read_round {
+        if !is_excluded_from_quorum && round <= current_round && round > peer.acked_read_round {
             peer.acked_read_round = round;
             if within_drift && lease_duration >= sender.config.election_timeout {
                 peer.acked_lease_round = round;
@@ -260,7 +262,7 @@ impl Raft {
 
     pub(crate) fn send_due_heartbeats(&mut self, now: Time, output: &mut Output) {
         let Some((leader, sender)) = self.as_leader() else { return };
-        let (round, awaited) = (leader.reads.latest_round(), leader.reads.awaited_round());
+        let (round, awaited) = (leader.reads.latest_round(), leader.reads.oldest_pending_round());
         let transfer_target = leader.timeout_now_target();
         for peer in &mut leader.peers {
             if now >= peer.heartbeat_due(sender.config.heartbeat_interval, awaited) {

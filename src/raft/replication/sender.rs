@@ -2,10 +2,10 @@
 
 use sunstar_base::{Index, NodeId, Term, Time};
 
-use crate::state::{EntryId, LeaderSender, Progress};
+use crate::state::{EntryId, LeaderMessageBuilder, Progress};
 use crate::types::{Bug, Entry, Message, MessageBody, Output, SnapshotRequest};
 
-impl LeaderSender<'_> {
+impl LeaderMessageBuilder<'_> {
     /// Sends a follower its next append, if the in-flight window allows. Further appends wait for the response, so
     /// that catching up a lagging follower does not stall either node.
     pub(crate) fn send_appends(&self, peer: &mut Progress, now: Time, output: &mut Output) {
@@ -96,7 +96,7 @@ impl LeaderSender<'_> {
         let is_uncapped = self.config.has_bug(Bug::HeartbeatCommitsUnproven);
         let commit_limit = if is_uncapped { self.log.last_index() } else { peer.match_index };
         let commit_index = self.log.commit_index().min(commit_limit);
-        if !peer.quorum_excluded {
+        if !peer.is_excluded_from_quorum {
             peer.record_sent_commit(commit_index);
         }
         let body = MessageBody::Heartbeat { commit_index, round };

@@ -19,9 +19,9 @@ impl Raft {
         !is_leader && (any || index > self.log.commit_index())
     }
 
-    /// Returns the earliest position from which a follower that needs a snapshot can resume, for a host whose
-    /// snapshots hold no state. This is the newest snapshot's position or, if the follower has already reached
-    /// that, the position before the first entry in memory.
+    /// Returns the log position to send as a snapshot to `follower`, for applications whose snapshots hold no data.
+    /// This is the earliest position that it can resume from: the newest snapshot's or, if the follower has already
+    /// reached that, the one just before the first entry in memory.
     pub fn place_for(&self, follower: NodeId) -> SnapshotMeta {
         let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
         let peer = leader.and_then(|leader| leader.peer(follower));
@@ -33,7 +33,7 @@ impl Raft {
     }
 
     /// Discards the entries before `keep_from`, after the host has taken a snapshot.
-    pub(crate) fn handle_compacted(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
+    pub(crate) fn compact_log_after_snapshot(&mut self, snapshot: SnapshotMeta, keep_from: Index) {
         self.log.compact(snapshot, keep_from);
         self.membership.discard_before(self.log.base_index());
     }
@@ -68,7 +68,7 @@ impl Raft {
         self.log.entries_after(index).for_each(|entry| self.membership.append(entry));
         let (term, last_term) = (self.hard_state.term, self.log.last_term());
         assert!(last_term <= term, "a snapshot leaves an entry of term {last_term} in {term}");
-        // The snapshot supersedes pending log writes. Output the entries after it again, so the host can start a new log.
+        // The caller starts a new log at the snapshot, so replace the pending writes with all entries after it.
         output.entries.clear();
         output.entries.extend(self.log.entries_after(index).cloned());
         // The snapshot already includes the entries that were waiting to be applied.

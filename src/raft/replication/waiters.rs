@@ -13,7 +13,7 @@
 //!   Terms never decrease along a log, so a new leader's first commit decides all proposals of its predecessors.
 //! - Still open when the local log truncates the entry, because another replica that has it may yet be elected.
 //! - *Unknown* when a snapshot skips the index, when a forwarded command's checksum cannot be confirmed (`request_ids`),
-//!   when this replica is removed, or after `PROPOSAL_TIMEOUT_FACTOR` election timeouts without a leader. A leader's own
+//!   when this replica is removed, or after `PROPOSAL_ELECTION_TIMEOUTS` election timeouts without a leader. A leader's own
 //!   waiters time out only after it steps down, which check-quorum ensures if it has lost its quorum.
 //!
 //! Waiters survive role changes, so a deposed leader learns the outcomes from its successor. They are not persisted.
@@ -27,7 +27,7 @@ use crate::types::{Bug, Output, Refusal, SnapshotMeta};
 impl Raft {
     /// Returns how long a proposal waits without contact to a leader before its outcome is `Unknown`.
     pub(crate) fn proposal_timeout(&self) -> Micros {
-        Micros(self.config.election_timeout.0.saturating_mul(PROPOSAL_TIMEOUT_FACTOR))
+        Micros(self.config.election_timeout.0.saturating_mul(PROPOSAL_ELECTION_TIMEOUTS))
     }
 
     /// Registers a proposal that a leader has appended, to report later whether it has committed.
@@ -115,4 +115,4 @@ fn checksum_lookup(log: &Log) -> impl Fn(Index) -> Option<u32> {
 }
 
 /// The number of election timeouts without a leader after which a proposal's outcome is `Unknown`.
-const PROPOSAL_TIMEOUT_FACTOR: u64 = 4;
+const PROPOSAL_ELECTION_TIMEOUTS: u64 = 4;

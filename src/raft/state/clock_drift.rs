@@ -21,13 +21,13 @@ use sunstar_base::{Micros, Time};
 use crate::types::Lease;
 
 /// Clock drift is measured over at least the election timeout divided by this, as shorter periods are imprecise.
-const MIN_PERIOD_TIMEOUT_DIVISOR: u64 = 10;
+const DRIFT_PERIOD_DIVISOR: u64 = 10;
 /// A drift measurement spans at most this many election timeouts. A longer average could hide a change of rate.
-const BASELINE_AGE_TIMEOUTS_MAX: u64 = 2;
+const SPAN_ELECTION_TIMEOUTS_MAX: u64 = 2;
 
 /// A leader's measurement of one voter's clock drift.
 #[derive(Debug, Default)]
-pub(crate) struct DriftCheck {
+pub(crate) struct VoterClockDriftCheck {
     baseline: Option<ClockSample>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct ClockSample {
     pub(crate) voter_time: Time,
 }
 
-impl DriftCheck {
+impl VoterClockDriftCheck {
     /// Records a sample from a heartbeat round that began at `begun_at`, if known. Returns whether the sample
     /// proves that the voter's clock is within the drift bound.
     pub(crate) fn check_sample(
@@ -55,14 +55,14 @@ impl DriftCheck {
             return false;
         };
         let is_old = sample.received_at.since(baseline.received_at).0
-            > election_timeout.0 * BASELINE_AGE_TIMEOUTS_MAX;
+            > election_timeout.0 * SPAN_ELECTION_TIMEOUTS_MAX;
         let has_restarted = sample.voter_time < baseline.voter_time;
         let own_elapsed =
             begun_at.map_or(Micros(0), |begun_at| begun_at.since(baseline.received_at));
-        let long_enough = own_elapsed.0 >= election_timeout.0 / MIN_PERIOD_TIMEOUT_DIVISOR;
+        let long_enough = own_elapsed.0 >= election_timeout.0 / DRIFT_PERIOD_DIVISOR;
         let voter_elapsed = sample.voter_time.since(baseline.voter_time);
         let is_comparable = long_enough && !is_old && !has_restarted;
-        let passes = is_comparable && lease.allows_drift(own_elapsed, voter_elapsed);
+        let passes = is_comparable && lease.tolerates_clock_drift(own_elapsed, voter_elapsed);
         if passes || is_old || has_restarted {
             self.baseline = Some(sample);
         }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     const ELECTION_TIMEOUT: Micros = Micros::from_millis(1_000);
-    const LEASE: Lease = Lease { drift_percent: 10 };
+    const TEST_LEASE: Lease = Lease { drift_percent: 10 };
 
     fn at_millis(millis: u64) -> Time {
         Time(0) + Micros::from_millis(millis)
@@ -83,13 +83,14 @@ mod tests {
 
     /// Runs the clock drift check on a second sample. The first arrived at 1000 ms, with the voter's clock at 5000 ms.
     fn check_second_sample(received_ms: u64, start_ms: Option<u64>, clock: u64) -> bool {
-        let mut drift = DriftCheck::default();
+        let mut drift = VoterClockDriftCheck::default();
         let baseline = ClockSample { received_at: at_millis(1_000), voter_time: at_millis(5_000) };
-        let passed = drift.check_sample(baseline, Some(at_millis(999)), LEASE, ELECTION_TIMEOUT);
+        let passed =
+            drift.check_sample(baseline, Some(at_millis(999)), TEST_LEASE, ELECTION_TIMEOUT);
         assert!(!passed, "there is nothing to compare");
         let sample =
             ClockSample { received_at: at_millis(received_ms), voter_time: at_millis(clock) };
-        drift.check_sample(sample, start_ms.map(at_millis), LEASE, ELECTION_TIMEOUT)
+        drift.check_sample(sample, start_ms.map(at_millis), TEST_LEASE, ELECTION_TIMEOUT)
     }
 
     #[test]
@@ -115,11 +116,11 @@ mod tests {
 
     #[test]
     fn the_baseline_stays_until_a_check_passes_or_it_expires() {
-        let mut drift = DriftCheck::default();
+        let mut drift = VoterClockDriftCheck::default();
         let mut check = |received_ms, start_ms, clock| {
             let sample =
                 ClockSample { received_at: at_millis(received_ms), voter_time: at_millis(clock) };
-            drift.check_sample(sample, Some(at_millis(start_ms)), LEASE, ELECTION_TIMEOUT)
+            drift.check_sample(sample, Some(at_millis(start_ms)), TEST_LEASE, ELECTION_TIMEOUT)
         };
         assert!(!check(0, 0, 0));
         assert!(!check(110, 90, 100), "the way was long");

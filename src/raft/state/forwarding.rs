@@ -15,7 +15,7 @@ pub(crate) struct ProposalForwarding {
     /// The unanswered requests, in order of ID and deadline.
     pub(crate) pending: VecDeque<PendingProposal>,
     /// The term at startup. Proposals forwarded in this term or earlier may have been accepted before the restart.
-    pub(crate) startup_term: Term,
+    pub(crate) term_at_startup: Term,
     /// The IDs of forwarded proposals received from each process, to detect duplicates. The latest sender is last.
     seen_requests: VecDeque<SeenRequests>,
 }
@@ -28,17 +28,17 @@ pub(crate) struct PendingProposal {
     deadline: Time,
 }
 
-/// The request IDs received from one sender between two of its restarts.
+/// The IDs of the proposals that one node has forwarded between two of its restarts, kept to detect duplicates.
 #[derive(Debug)]
 struct SeenRequests {
     sender: NodeId,
-    sender_process_id: u64,
-    dedup_window: DedupWindow,
+    sender_run_id: u64,
+    dedup_window: RequestIdDedupWindow,
 }
 
 /// A sliding bitmap of the most recent request IDs received.
 #[derive(Debug)]
-struct DedupWindow {
+struct RequestIdDedupWindow {
     newest_id: u64,
     /// Bit `n` is set if the request whose ID is `n` below the newest was received.
     seen_bits: u128,
@@ -46,9 +46,9 @@ struct DedupWindow {
 
 impl ProposalForwarding {
     /// Creates empty forwarding state. The request ID `first_request` must be below 2⁶³, and differ at every restart.
-    pub(crate) fn new(first_request: u64, startup_term: Term) -> Self {
+    pub(crate) fn new(first_request: u64, term_at_startup: Term) -> Self {
         let (pending, seen_requests) = (VecDeque::new(), VecDeque::new());
-        Self { last_request_id: first_request, pending, startup_term, seen_requests }
+        Self { last_request_id: first_request, pending, term_at_startup, seen_requests }
     }
 
     /// Sets the starting request ID for forwarded proposals. Call this before any proposal is forwarded.
@@ -66,7 +66,7 @@ impl ProposalForwarding {
     pub(crate) fn expire_requests(&mut self, now: Time, output: &mut Output) -> bool {
         let before = self.pending.len();
         while let Some(pending) = self.pending.pop_front_if(|pending| pending.deadline <= now) {
-            pending.waiter.report(Outcome::Unknown, output);
+            pending.waiter.report_outcome(Outcome::Unknown, output);
         }
         self.pending.len() < before
     }
@@ -76,7 +76,7 @@ impl ProposalForwarding {
         self.pending.retain(|pending| {
             let lost = pending.leader == leader;
             if lost {
-                pending.waiter.report(Outcome::Unknown, output);
+                pending.waiter.report_outcome(Outcome::Unknown, output);
             }
             !lost
         });
@@ -98,16 +98,15 @@ impl ProposalForwarding {
 
     /// Records a received request. Returns whether it is definitely not a duplicate.
     pub(crate) fn record_if_new(&mut self, sender: NodeId, request: u64) -> bool {
-        let sender_process_id = request >> RUN_ID_SHIFT;
-        let is_sender = |seen: &SeenRequests| {
-            (seen.sender, seen.sender_process_id) == (sender, sender_process_id)
-        };
+        let sender_run_id = request >> RUN_ID_SHIFT;
+        let origin = (sender, sender_run_id);
+        let is_sender = |seen: &SeenRequests| (seen.sender, seen.sender_run_id) == origin;
         let Some(at) = self.seen_requests.iter().rposition(is_sender) else {
             if self.seen_requests.len() == TRACKED_SENDERS_MAX {
                 self.seen_requests.pop_front();
             }
-            let dedup_window = DedupWindow { newest_id: request, seen_bits: 1 };
-            self.seen_requests.push_back(SeenRequests { sender, sender_process_id, dedup_window });
+            let dedup_window = RequestIdDedupWindow { newest_id: request, seen_bits: 1 };
+            self.seen_requests.push_back(SeenRequests { sender, sender_run_id, dedup_window });
             return true;
         };
         let mut seen = self.seen_requests.remove(at).expect("found just now");
@@ -117,7 +116,7 @@ impl ProposalForwarding {
     }
 }
 
-impl DedupWindow {
+impl RequestIdDedupWindow {
     /// Records a request ID. Returns false if it is a duplicate, or too old to check.
     fn record_if_new(&mut self, number: u64) -> bool {
         if let Some(ahead) = number.checked_sub(self.newest_id).filter(|&ahead| ahead > 0) {

@@ -12,7 +12,7 @@ pub(crate) struct Liveness {
 impl Liveness {
     /// Returns the ID of the node's running process, if the node is known to be up.
     pub(crate) fn run_id(&self, node: NodeId) -> Option<u64> {
-        let at = self.position(node).ok()?;
+        let at = self.find_node_index(node).ok()?;
         self.nodes[at].1
     }
 
@@ -22,12 +22,12 @@ impl Liveness {
 
     /// Whether the detector has reported `node` as down. An unreported node is neither up nor down.
     pub(crate) fn is_down(&self, node: NodeId) -> bool {
-        self.position(node).is_ok_and(|at| self.nodes[at].1.is_none())
+        self.find_node_index(node).is_ok_and(|at| self.nodes[at].1.is_none())
     }
 
     /// Records the ID of a node's running process, or `None` if it is down. Returns whether the status changed.
     pub(crate) fn record(&mut self, node: NodeId, run_id: Option<u64>) -> bool {
-        match self.position(node) {
+        match self.find_node_index(node) {
             Ok(at) => std::mem::replace(&mut self.nodes[at].1, run_id) != run_id,
             Err(at) => {
                 self.nodes.insert(at, (node, run_id));
@@ -36,7 +36,7 @@ impl Liveness {
         }
     }
 
-    fn position(&self, node: NodeId) -> Result<usize, usize> {
+    fn find_node_index(&self, node: NodeId) -> Result<usize, usize> {
         self.nodes.binary_search_by_key(&node, |known| known.0)
     }
 }

@@ -28,11 +28,11 @@ pub(crate) struct EntryId {
 
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// The position before the first entry in memory. Moved by `compact`, `evict` and `restore`; at most `applied_index`.
-    base: EntryMeta,
-    /// The first index that the host can read back from disk; `None` if it reads nothing back. Set by `evict`.
+    /// The position before the first entry in memory. Moved by `compact`, `evict_entries_before` and `restore`; at most `applied_index`.
+    base_entry: EntryMeta,
+    /// The first index that the host can read back from disk; `None` if it reads nothing back. Set by `evict_entries_before`.
     first_index_on_disk: Option<Index>,
-    /// The consecutive entries after `base`. Their terms never decrease.
+    /// The consecutive entries after `base_entry`. Their terms never decrease.
     entries: VecDeque<SizedEntry>,
     /// The newest snapshot, which is sent to a follower whose next entry has been compacted.
     snapshot: SnapshotMeta,
@@ -44,7 +44,7 @@ pub(crate) struct Log {
     applied_index: Index,
     /// The first and last entry whose payloads are still on disk after a restart. Both are after `applying_index`. The
     /// log's byte totals already include these payloads.
-    unloaded_range: Option<(Index, Index)>,
+    unloaded_payload_range: Option<(Index, Index)>,
 }
 
 #[derive(Debug)]
@@ -85,13 +85,13 @@ impl Log {
     /// If the entries are not consecutive after the snapshot.
     pub(crate) fn new(snapshot: SnapshotMeta, entries: Vec<Entry>) -> Self {
         let mut log = Self {
-            base: EntryMeta::from_snapshot(&snapshot, 0),
+            base_entry: EntryMeta::from_snapshot(&snapshot, 0),
             first_index_on_disk: None,
             entries: VecDeque::with_capacity(entries.len()),
             commit_index: snapshot.index,
             applying_index: snapshot.index,
             applied_index: snapshot.index,
-            unloaded_range: None,
+            unloaded_payload_range: None,
             snapshot,
         };
         for entry in entries {
@@ -101,7 +101,7 @@ impl Log {
     }
 
     pub(crate) fn base_index(&self) -> Index {
-        self.base.index
+        self.base_entry.index
     }
 
     /// Returns the metadata of the newest snapshot.
@@ -109,14 +109,14 @@ impl Log {
         &self.snapshot
     }
 
-    /// Returns the position before the first entry in memory, as snapshot metadata.
+    /// Returns snapshot metadata with the index, term and timestamp of the entry just before the first one in memory.
     pub(crate) fn snapshot_meta_at_base(&self, configuration: Configuration) -> SnapshotMeta {
-        let EntryMeta { index, term, timestamp, .. } = self.base;
+        let EntryMeta { index, term, timestamp, .. } = self.base_entry;
         SnapshotMeta { index, term, timestamp, configuration }
     }
 
     pub(crate) fn first_index(&self) -> Index {
-        self.base.index.next()
+        self.base_entry.index.next()
     }
 
     pub(crate) fn last_index(&self) -> Index {
@@ -124,27 +124,27 @@ impl Log {
     }
 
     /// Returns the lowest `previous_index` for which an append can be built, from memory or from disk.
-    pub(crate) fn min_previous_index(&self) -> Index {
+    pub(crate) fn lowest_previous_index(&self) -> Index {
         let snapshot = self.snapshot.index;
         let previous_of = |from| if from == snapshot.next() { snapshot } else { from };
         let stored = self.first_index_on_disk.map(previous_of);
-        stored.map_or(self.base.index, |first| first.min(self.base.index))
+        stored.map_or(self.base_entry.index, |first| first.min(self.base_entry.index))
     }
 
     /// Whether the entry at `index` has been evicted from memory but can be read from disk.
     pub(crate) fn is_only_on_disk(&self, index: Index) -> bool {
-        index <= self.base.index && self.first_index_on_disk.is_some_and(|from| from <= index)
+        index <= self.base_entry.index && self.first_index_on_disk.is_some_and(|from| from <= index)
     }
 
     /// Returns the approximate size in bytes of the entries in memory.
     pub(crate) fn memory_bytes(&self) -> usize {
         let absent = |(first, last): (Index, Index)| self.bytes_between(first.previous(), last);
-        self.bytes_between(self.base.index, self.last_index())
-            - self.unloaded_range.map_or(0, absent)
+        self.bytes_between(self.base_entry.index, self.last_index())
+            - self.unloaded_payload_range.map_or(0, absent)
     }
 
     /// Marks the payloads from `first` on as placeholders, whose real sizes are `lengths`.
-    pub(crate) fn mark_payloads_on_disk(&mut self, first: Index, lengths: &[usize]) {
+    pub(crate) fn mark_payloads_unloaded(&mut self, first: Index, lengths: &[usize]) {
         let (last, commit) = (self.last_index(), self.commit_index);
         assert!(first > commit, "leaves {first} on the disk, committed up to {commit}");
         assert_eq!(first.plus(lengths.len() as u64), last.next(), "a length for each entry");
@@ -157,17 +157,17 @@ impl Log {
         self.set_unloaded(first, last);
     }
 
-    pub(crate) fn unloaded_range(&self) -> Option<RangeInclusive<Index>> {
-        self.unloaded_range.map(|(first, last)| first..=last)
+    pub(crate) fn unloaded_payload_range(&self) -> Option<RangeInclusive<Index>> {
+        self.unloaded_payload_range.map(|(first, last)| first..=last)
     }
 
     pub(crate) fn is_unloaded(&self, index: Index) -> bool {
-        self.unloaded_range.is_some_and(|(first, last)| first <= index && index <= last)
+        self.unloaded_payload_range.is_some_and(|(first, last)| first <= index && index <= last)
     }
 
     /// Fills in the first payload that is not loaded from disk yet, if `entry` has the matching index and term.
     pub(crate) fn load_payload(&mut self, entry: Entry) {
-        let Some((first, last)) = self.unloaded_range else { return };
+        let Some((first, last)) = self.unloaded_payload_range else { return };
         if entry.index == first && self.matches(first, entry.term) {
             let length = self.payload_bytes_between(first.previous(), first);
             assert_eq!(entry.payload.len(), length, "the payload of {first}");
@@ -179,20 +179,20 @@ impl Log {
 
     /// Returns the size of the entries after `index`, up to the first whose payload is not loaded from disk yet.
     pub(crate) fn bytes_loaded_after(&self, index: Index) -> usize {
-        let upto = self.last_loaded_index(self.base.index, self.last_index());
-        self.bytes_between(index.clamp(self.base.index, upto), upto)
+        let upto = self.last_loaded_index(self.base_entry.index, self.last_index());
+        self.bytes_between(index.clamp(self.base_entry.index, upto), upto)
     }
 
     /// Returns the end of the longest prefix of the index range `(after, upto]` whose payloads are all in memory.
     fn last_loaded_index(&self, after: Index, upto: Index) -> Index {
-        match self.unloaded_range {
+        match self.unloaded_payload_range {
             Some((first, last)) if after < last => upto.min(first.previous().max(after)),
             _ => upto,
         }
     }
 
     fn set_unloaded(&mut self, first: Index, last: Index) {
-        self.unloaded_range = (first <= last).then_some((first, last));
+        self.unloaded_payload_range = (first <= last).then_some((first, last));
     }
 
     /// The entry at `index`, if it is in memory.
@@ -202,8 +202,8 @@ impl Log {
 
     /// Returns the timestamp at `index`, if that entry is in memory or directly precedes the first entry in memory.
     pub(crate) fn timestamp_at(&self, index: Index) -> Option<WallTime> {
-        if index == self.base.index {
-            return Some(self.base.timestamp);
+        if index == self.base_entry.index {
+            return Some(self.base_entry.timestamp);
         }
         self.entry(index).map(|entry| entry.timestamp)
     }
@@ -237,15 +237,15 @@ impl Log {
 
     /// Returns the term at `index`, if that entry is in memory or directly precedes the first entry in memory.
     pub(crate) fn term_at(&self, index: Index) -> Option<Term> {
-        if index == self.base.index {
-            return Some(self.base.term);
+        if index == self.base_entry.index {
+            return Some(self.base_entry.term);
         }
         self.sized_entry(index).map(|sized| sized.entry.term)
     }
 
     /// Returns the term of the entry that precedes the first entry in memory.
     pub(crate) fn base_term(&self) -> Term {
-        self.base.term
+        self.base_entry.term
     }
 
     /// Whether the entry at `index` has `term`. By Log Matching, two logs that agree there agree on all earlier entries.
@@ -261,11 +261,11 @@ impl Log {
     /// Returns the last index at or before `index` whose term is at most `term`: the last that could match a log
     /// with `term` at `index`. This lets a rejected append skip a whole term in one round trip.
     pub(crate) fn last_possible_match(&self, index: Index, term: Term) -> Index {
-        if index <= self.base.index {
+        if index <= self.base_entry.index {
             return index;
         }
         let within = self.entries.partition_point(|sized| sized.entry.term <= term);
-        self.base.index.plus(within as u64).min(index)
+        self.base_entry.index.plus(within as u64).min(index)
     }
 
     /// Appends the entries starting at `from` to `entries`, adding at most `bytes_max` and stopping at a length of
@@ -289,7 +289,8 @@ impl Log {
 
     /// The entries after `index` that are in memory.
     pub(crate) fn entries_after(&self, index: Index) -> impl Iterator<Item = &Entry> {
-        self.iter_between(index.max(self.base.index).min(self.last_index()), self.last_index())
+        let last = self.last_index();
+        self.iter_between(index.max(self.base_entry.index).min(last), last)
     }
 
     /// Adds an entry at the end.
@@ -315,7 +316,7 @@ impl Log {
         if let Some(position) = self.offset_of(index) {
             self.entries.truncate(position);
         }
-        if let Some((first, last)) = self.unloaded_range {
+        if let Some((first, last)) = self.unloaded_payload_range {
             self.set_unloaded(first, last.min(index.previous()));
         }
     }
@@ -382,7 +383,7 @@ impl Log {
     ///
     /// # Panics
     /// If a dropped entry is not applied yet.
-    pub(crate) fn evict(&mut self, keep_from: Index, stored_from: Index) {
+    pub(crate) fn evict_entries_before(&mut self, keep_from: Index, stored_from: Index) {
         let applied = self.applied_index;
         assert!(keep_from <= applied.next(), "forgets up to {keep_from}, applied {applied}");
         self.first_index_on_disk = Some(stored_from);
@@ -397,7 +398,7 @@ impl Log {
     fn discard_before(&mut self, index: Index) {
         let forgotten = self.offset_of(index).unwrap_or(0).min(self.entries.len());
         if let Some(last) = self.entries.drain(..forgotten).next_back() {
-            self.base = EntryMeta::from(&last);
+            self.base_entry = EntryMeta::from(&last);
         }
     }
 
@@ -416,7 +417,7 @@ impl Log {
         let commit = self.commit_index;
         assert!(snapshot.index > commit, "snapshot at {}, commit {commit}", snapshot.index);
         let keeps_unloaded =
-            self.unloaded_range.take().is_some_and(|(_, last)| last > snapshot.index);
+            self.unloaded_payload_range.take().is_some_and(|(_, last)| last > snapshot.index);
         let lacks_payloads = keeps_suffix && keeps_unloaded;
         assert!(!lacks_payloads, "the snapshot at {} was not offered", snapshot.index);
         let mut payload_sum = 0;
@@ -427,7 +428,7 @@ impl Log {
         } else {
             self.entries.clear();
         }
-        self.base = EntryMeta::from_snapshot(&snapshot, payload_sum);
+        self.base_entry = EntryMeta::from_snapshot(&snapshot, payload_sum);
         self.first_index_on_disk = None;
         self.commit_index = snapshot.index;
         self.applying_index = snapshot.index;
@@ -437,7 +438,7 @@ impl Log {
 
     /// Asserts that the snapshot, applied, commit and last indexes are in order, and the entries are consecutive.
     pub(crate) fn check_invariants(&self) {
-        let (base, snapshot) = (self.base.index, self.snapshot.index);
+        let (base, snapshot) = (self.base_entry.index, self.snapshot.index);
         let (commit, last) = (self.commit_index, self.last_index());
         let (applied, applying) = (self.applied_index, self.applying_index);
         assert!(base <= applied, "base {base}, applied {applied}");
@@ -445,7 +446,7 @@ impl Log {
         assert!(applied <= applying, "applied {applied}, handed out {applying}");
         assert!(applying <= commit, "handed out {applying}, commit {commit}");
         assert!(commit <= last, "commit {commit}, last {last}");
-        let mut previous = self.base;
+        let mut previous = self.base_entry;
         for sized in &self.entries {
             let SizedEntry { entry, cumulative_bytes } = sized;
             assert_eq!(entry.index, previous.index.next(), "a gap");
@@ -473,7 +474,7 @@ impl Log {
         }
         let fits = |index| index <= after || self.bytes_between(after, index) <= bytes_max;
         let count = self.entries.partition_point(|sized| fits(sized.entry.index));
-        self.base.index.plus(count as u64).max(at_least).min(upto)
+        self.base_entry.index.plus(count as u64).max(at_least).min(upto)
     }
 
     /// Returns the total `Entry::cost` of the entries after `after` up to `upto`.
@@ -488,8 +489,8 @@ impl Log {
     }
 
     fn cumulative_bytes(&self, index: Index) -> u64 {
-        if index == self.base.index {
-            return self.base.cumulative_bytes;
+        if index == self.base_entry.index {
+            return self.base_entry.cumulative_bytes;
         }
         self.sized_entry(index).expect("at the base or after it").cumulative_bytes
     }
@@ -501,7 +502,7 @@ impl Log {
     }
 
     fn last_entry_meta(&self) -> EntryMeta {
-        self.entries.back().map_or(self.base, EntryMeta::from)
+        self.entries.back().map_or(self.base_entry, EntryMeta::from)
     }
 
     fn sized_entry(&self, index: Index) -> Option<&SizedEntry> {
@@ -510,7 +511,7 @@ impl Log {
 
     /// Returns the offset of `index` in `entries`, which may be past the end.
     fn offset_of(&self, index: Index) -> Option<usize> {
-        let offset = index.0.checked_sub(self.base.index.0)?.checked_sub(1)?;
+        let offset = index.0.checked_sub(self.base_entry.index.0)?.checked_sub(1)?;
         usize::try_from(offset).ok()
     }
 }

@@ -15,7 +15,7 @@ mod request_ids;
 mod role;
 mod waiters;
 
-pub(crate) use clock_drift::{ClockSample, DriftCheck};
+pub(crate) use clock_drift::{ClockSample, VoterClockDriftCheck};
 pub(crate) use data_loss::{CatchUpTarget, Recovery};
 pub(crate) use forwarding::{ProposalForwarding, RUN_ID_SHIFT};
 pub(crate) use liveness::Liveness;
@@ -29,9 +29,9 @@ pub(crate) use reads::{
     VotePromise,
 };
 pub use replica::Raft;
-pub(crate) use replica::{LeaderSender, NEVER};
+pub(crate) use replica::{LeaderMessageBuilder, NEVER};
 pub(crate) use request_ids::{
-    RequestGate, RequestIdSource, hash_words, is_restart_marker, next_restart_marker,
+    RequestGate, RequestIdSource, hash_u64s, is_restart_counter_vote, next_restart_counter_vote,
 };
 pub(crate) use role::{CandidateState, Follower, Leader, LeadershipTransfer, Role};
 pub(crate) use waiters::{AppendedProposal, Waiter, Waiters};

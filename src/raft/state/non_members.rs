@@ -2,7 +2,7 @@
 //!
 //! A replica's configuration may be out of date, so it answers any node. But a non-member's address may be reused
 //! by another node. So a replica never contacts a non-member first, and stops sending to it after
-//! `TTL_IN_ELECTION_TIMEOUTS` election timeouts of silence.
+//! `TTL_ELECTION_TIMEOUTS` election timeouts of silence.
 //!
 //! Source: Scylla's `raft_address_map`, whose entries for nodes outside the configuration expire.
 
@@ -11,7 +11,7 @@ use sunstar_base::{Micros, NodeId, Time};
 use crate::types::RaftConfig;
 
 /// How long a non-member may be sent messages after its own last message, in election timeouts.
-const TTL_IN_ELECTION_TIMEOUTS: u64 = 4;
+const TTL_ELECTION_TIMEOUTS: u64 = 4;
 /// The maximum number of non-members tracked. The least recently seen is evicted first.
 const NON_MEMBERS_MAX: usize = 8;
 
@@ -35,7 +35,7 @@ impl NonMemberContacts {
     }
 
     pub(crate) fn is_recent(&self, now: Time, node: NodeId, config: &RaftConfig) -> bool {
-        let span = Micros(config.election_timeout.0 * TTL_IN_ELECTION_TIMEOUTS);
+        let span = Micros(config.election_timeout.0 * TTL_ELECTION_TIMEOUTS);
         self.last_seen.iter().any(|known| known.0 == node && now < known.1 + span)
     }
 }
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn contacts_are_bounded_and_expire() {
         let config = RaftConfig::new(GroupId(1), NodeId(1));
-        let span = Micros(config.election_timeout.0 * TTL_IN_ELECTION_TIMEOUTS);
+        let span = Micros(config.election_timeout.0 * TTL_ELECTION_TIMEOUTS);
         let mut contacts = NonMemberContacts::default();
         let nodes = (1..=NON_MEMBERS_MAX as u64 + 1).map(NodeId);
         for (millis, node) in (0..).zip(nodes.clone()) {

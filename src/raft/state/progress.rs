@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 
 use sunstar_base::{Incarnation, Index, Micros, NodeId, Term, Time};
 
-use super::DriftCheck;
+use super::VoterClockDriftCheck;
 use crate::types::RaftConfig;
 
 /// The leader's view of one follower, valid for one term.
@@ -34,11 +34,11 @@ pub(crate) struct Progress {
     /// The follower's highest acknowledgement that counts towards commitment. Never decreases. It equals `match_index`
     /// unless some responses were excluded from quorums, as after data loss.
     pub(crate) quorum_match_index: Index,
-    /// The highest index that the follower acknowledged with its latest configuration entry already applied. Never
-    /// decreases; at most `quorum_match_index`.
+    /// The highest index that the follower acknowledged while also reporting that it had applied its latest membership
+    /// change. Never decreases; at most `quorum_match_index`.
     pub(crate) config_applied_index: Index,
     /// Whether the follower's last response was marked as counting in no quorum, as after data loss.
-    pub(crate) quorum_excluded: bool,
+    pub(crate) is_excluded_from_quorum: bool,
     /// The index of the next entry to send. Advanced optimistically while replicating, and moved back by a rejection.
     pub(crate) next_index: Index,
     /// The commit index that the follower last reported. Zeroed on reconnection, since it may have restarted.
@@ -61,7 +61,7 @@ pub(crate) struct Progress {
     /// The latest read round whose response can back a lease: the follower promised to withhold its vote for long
     /// enough, and its clock passed the drift check. At most `acked_read_round`.
     pub(crate) acked_lease_round: u64,
-    pub(crate) clock_drift: DriftCheck,
+    pub(crate) clock_drift: VoterClockDriftCheck,
 }
 
 #[derive(Debug)]
@@ -112,7 +112,7 @@ pub(crate) enum HeartbeatAction {
 #[derive(Debug, Default)]
 pub(crate) struct DiskFetch {
     /// The first index of the pending disk read, if any.
-    pub(crate) pending_from: Option<Index>,
+    pub(crate) pending_first_index: Option<Index>,
     /// The index and term of the last entry read from disk, which the next append names as its previous entry.
     pub(crate) last_read_entry: Option<(Index, Term)>,
 }
@@ -166,13 +166,14 @@ impl Progress {
 
     /// Whether the follower is replicating normally, at most `lag_max` entries behind `last_index`.
     pub(crate) fn is_nearly_caught_up(&self, last_index: Index, lag_max: u64) -> bool {
-        let replicating = matches!(self.state, ProgressState::Replicate { .. });
-        replicating && !self.quorum_excluded && last_index.0 - self.quorum_match_index.0 <= lag_max
+        matches!(self.state, ProgressState::Replicate { .. })
+            && !self.is_excluded_from_quorum
+            && last_index.0 - self.quorum_match_index.0 <= lag_max
     }
 
     /// Whether the follower has acknowledged all entries up to `last_index`, and its responses count in quorums.
     pub(crate) fn is_caught_up(&self, last_index: Index) -> bool {
-        !self.quorum_excluded && self.quorum_match_index.min(self.match_index) == last_index
+        !self.is_excluded_from_quorum && self.quorum_match_index.min(self.match_index) == last_index
     }
 
     /// Whether this follower is waiting for a snapshot that the host is sending.
@@ -195,9 +196,9 @@ impl Progress {
         }
     }
 
-    /// Returns how many bytes the latest append can grow within the message and window limits; `None` unless a
-    /// pipelined append is in flight.
-    pub(crate) fn last_append_capacity(&self, config: &RaftConfig) -> Option<usize> {
+    /// Returns how many more bytes of entries can be added to the latest append message without exceeding the message
+    /// size or in-flight limit; `None` unless a pipelined append is in flight.
+    pub(crate) fn free_bytes_in_last_append(&self, config: &RaftConfig) -> Option<usize> {
         let ProgressState::Replicate { window, .. } = &self.state else { return None };
         let (_, bytes) = window.appends.back()?;
         let in_message = config.message_bytes_max.saturating_sub(*bytes);
@@ -208,7 +209,7 @@ impl Progress {
     ///
     /// # Panics
     /// Unless a pipelined append is in flight.
-    pub(crate) fn append_extended(&mut self, last_index: Index, bytes: usize) {
+    pub(crate) fn extend_last_append(&mut self, last_index: Index, bytes: usize) {
         let ProgressState::Replicate { window, .. } = &mut self.state else {
             unreachable!("only what was sent without waiting is extended")
         };
@@ -249,7 +250,7 @@ impl Progress {
 
     /// Records a response for check-quorum, unless the follower marked it `provisional` (excluded from quorums).
     pub(crate) fn record_response(&mut self, now: Time, provisional: bool) {
-        self.quorum_excluded = provisional;
+        self.is_excluded_from_quorum = provisional;
         if !provisional {
             self.last_contact = now;
         }
@@ -338,7 +339,8 @@ impl Progress {
                 HeartbeatAction::NoProbe
             }
             ProgressState::Replicate { window, last_progress_at } => {
-                let counted = !self.quorum_excluded && self.quorum_match_index == self.match_index;
+                let counted =
+                    !self.is_excluded_from_quorum && self.quorum_match_index == self.match_index;
                 let is_idle = window.is_empty() && counted;
                 if is_idle || now.since(*last_progress_at) < interval {
                     return HeartbeatAction::NoProbe;
@@ -371,8 +373,8 @@ impl Progress {
         }
     }
 
-    /// Returns the next index for a new probe: after the match index, or after the log's end if nothing has matched. It
-    /// never precedes the in-memory log, as a follower may have more than it acknowledged and need no snapshot.
+    /// Returns where to start probing a follower: after its match index, or after the log's end if nothing has matched.
+    /// Never starts before the in-memory log, since that would force a snapshot that the follower may not need.
     fn next_probe_index(&self, log: LogRange) -> Index {
         let has_match = self.match_index > Index::ZERO;
         let next = if has_match { self.match_index.next() } else { log.last_index.next() };

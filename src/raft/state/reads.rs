@@ -43,7 +43,7 @@ pub(crate) struct ForwardedReads {
 #[derive(Debug)]
 struct ForwardedRead {
     request_id: u64,
-    context: u64,
+    caller_context: u64,
     /// When the read fails, because the request or its response is presumed lost.
     deadline: Time,
 }
@@ -55,7 +55,7 @@ impl ReadRounds {
     }
 
     /// Returns the heartbeat round of the oldest pending read.
-    pub(crate) fn awaited_round(&self) -> Option<u64> {
+    pub(crate) fn oldest_pending_round(&self) -> Option<u64> {
         self.pending.front().map(|read| read.round)
     }
 
@@ -97,23 +97,23 @@ impl ForwardedReads {
     pub(crate) fn expire(&mut self, now: Time, output: &mut Output) -> bool {
         let before = self.pending.len();
         while let Some(read) = self.pending.pop_front_if(|read| read.deadline <= now) {
-            output.reads_failed.push(read.context);
+            output.reads_failed.push(read.caller_context);
         }
         self.pending.len() < before
     }
 
     pub(crate) fn fail_all(&mut self, output: &mut Output) {
-        output.reads_failed.extend(self.pending.drain(..).map(|read| read.context));
+        output.reads_failed.extend(self.pending.drain(..).map(|read| read.caller_context));
     }
 
-    pub(crate) fn push(&mut self, request_id: u64, context: u64, deadline: Time) {
-        self.pending.push_back(ForwardedRead { request_id, context, deadline });
+    pub(crate) fn push(&mut self, request_id: u64, caller_context: u64, deadline: Time) {
+        self.pending.push_back(ForwardedRead { request_id, caller_context, deadline });
     }
 
     /// Removes the read that a response matches, and returns its context. Responses may be reordered or duplicated.
-    pub(crate) fn take_context(&mut self, request: u64) -> Option<u64> {
+    pub(crate) fn take_answered_read(&mut self, request: u64) -> Option<u64> {
         let position = self.pending.iter().position(|read| read.request_id == request)?;
-        self.pending.remove(position).map(|read| read.context)
+        self.pending.remove(position).map(|read| read.caller_context)
     }
 }
 
@@ -121,14 +121,14 @@ impl ForwardedReads {
 #[derive(Debug)]
 pub(crate) enum ReadHeartbeatTargets {
     /// From `first_round` on, reads are confirmed with all followers. Always the case without `ask_quorum_first`.
-    All { first_round: u64 },
+    All { since_heartbeat_round: u64 },
     /// Read heartbeats go only to `nodes`, the fastest quorum, from `first_round` until the time `expires_at`.
-    Fastest { nodes: Vec<NodeId>, first_round: u64, expires_at: Time },
+    Fastest { nodes: Vec<NodeId>, since_heartbeat_round: u64, expires_at: Time },
 }
 
 impl Default for ReadHeartbeatTargets {
     fn default() -> Self {
-        Self::All { first_round: 0 }
+        Self::All { since_heartbeat_round: 0 }
     }
 }
 
@@ -156,13 +156,13 @@ pub(crate) struct LeaderLease {
 pub(crate) struct VotePromise {
     /// The leader that this voter promised not to replace; unknown after a restart.
     pub(crate) leader: Option<NodeId>,
-    /// The time until which other candidates are denied this replica's vote. Never decreases.
+    /// Until this time, the replica votes for no other candidate, to protect the leader's lease. Never decreases.
     pub(crate) expires_at: Time,
 }
 
 impl Lease {
     /// Whether clock drift is within bounds if a voter's clock advanced by `voters` while the leader's did by `own`.
-    pub(crate) fn allows_drift(self, own: Micros, voters: Micros) -> bool {
+    pub(crate) fn tolerates_clock_drift(self, own: Micros, voters: Micros) -> bool {
         let scaled = u128::from(voters.0) * u128::from(100_u64.saturating_sub(self.drift_percent));
         scaled <= u128::from(own.0) * 100
     }

@@ -22,7 +22,7 @@ pub struct Raft {
     /// The current role, with the state that only this role needs.
     pub(crate) role: Role,
     /// The failure detector's latest report on each node.
-    pub(crate) liveness: Liveness,
+    pub(crate) node_liveness: Liveness,
     /// This replica's promise not to help elect a new leader while the last leader's lease may be valid.
     pub(crate) vote_promise: VotePromise,
     /// The non-members that recently sent a message, and so may be sent a response.
@@ -57,9 +57,9 @@ impl Raft {
         self.campaign_barred = barred;
     }
 
-    /// Whether the leader must exclude this replica's responses from quorums. A membership change must not rely on
-    /// a replica that is barred from leading, or the new configuration might have no electable voter.
-    pub(crate) fn is_excluded_from_quorums(&self) -> bool {
+    /// Whether the leader must not count this replica in quorums: it may have lost data, or is barred from campaigning
+    /// as a non-voter or during a membership change, which could otherwise leave no electable voter.
+    pub(crate) fn is_excluded_from_quorum(&self) -> bool {
         let is_non_voter = || !self.configuration().is_voter(self.config.node);
         let changes = || self.configuration_index() > self.commit_index();
         self.may_have_lost_data() || self.campaign_barred && (is_non_voter() || changes())
@@ -161,7 +161,7 @@ impl Raft {
         Message { from: self.config.node, to, term: self.hard_state.term, body }
     }
 
-    /// Sends a message that does not depend on a durable log or vote. It is delayed only by a new hard state in `output`.
+    /// Sends a message that need not wait for the disk. It still waits if `output` has a new term or vote to persist.
     pub(crate) fn send(&self, to: NodeId, body: MessageBody, output: &mut Output) {
         assert!(!body.needs_durability(), "{body:?} must wait for the disk");
         let message = self.build_message(to, body);
@@ -172,17 +172,16 @@ impl Raft {
         }
     }
 
-    /// Borrows the leader state mutably, together with a `LeaderSender`. Returns `None` unless this replica leads.
-    pub(crate) fn as_leader(&mut self) -> Option<(&mut Leader, LeaderSender<'_>)> {
+    /// Borrows the leader state mutably, together with a `LeaderMessageBuilder`. Returns `None` unless this replica leads.
+    pub(crate) fn as_leader(&mut self) -> Option<(&mut Leader, LeaderMessageBuilder<'_>)> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let sender =
-            LeaderSender { config: &self.config, log: &self.log, term: self.hard_state.term };
-        Some((leader, sender))
+        let term = self.hard_state.term;
+        Some((leader, LeaderMessageBuilder { config: &self.config, log: &self.log, term }))
     }
 }
 
 /// The read-only state that a leader needs to build messages, borrowed separately from each follower's `Progress`.
-pub(crate) struct LeaderSender<'a> {
+pub(crate) struct LeaderMessageBuilder<'a> {
     pub(crate) config: &'a RaftConfig,
     pub(crate) log: &'a Log,
     pub(crate) term: Term,

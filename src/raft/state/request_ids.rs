@@ -8,11 +8,12 @@ use crate::types::{HardState, Message, MessageBody};
 /// The state from which a replica derives request IDs that differ from those before its restart.
 #[derive(Debug)]
 pub(crate) struct RequestIdSource {
-    /// The seed of request IDs: a hash of the replica's initial state and of the leaders' messages since its start.
+    /// A seed that makes request IDs differ across restarts: a hash of the startup state and leaders' messages since.
     pub(crate) id_seed: u64,
     /// Whether the first ID of forwarded proposals and reads has been chosen.
     pub(crate) is_initialized: bool,
-    /// Delays requests until a changed hard state is durable, so that a restart cannot reuse their IDs.
+    /// Holds back requests until a new term or vote is durable. Request IDs are seeded from the stored state, so a
+    /// restart before then could reuse them.
     pub(crate) request_gate: Option<RequestGate>,
 }
 
@@ -20,10 +21,10 @@ pub(crate) struct RequestIdSource {
 #[derive(Debug)]
 pub(crate) struct RequestGate {
     pub(crate) initial_hard_state: HardState,
-    /// The ID of the self-addressed message which signals that a new hard state is durable.
-    pub(crate) durability_marker_id: u64,
+    /// The ID of a message that the replica sends to itself, whose arrival shows that its new hard state is on disk.
+    pub(crate) durable_signal_message_id: u64,
     /// The requests to the leader that are held back until the new hard state is durable, oldest first.
-    pub(crate) held_requests: Vec<Message>,
+    pub(crate) requests_awaiting_sync: Vec<Message>,
 }
 
 impl RequestIdSource {
@@ -31,15 +32,17 @@ impl RequestIdSource {
     pub(crate) fn new(now: Time, seed: u64, initial_hard_state: HardState, log: &Log) -> Self {
         let HardState { term, vote } = initial_hard_state;
         let vote = vote.map_or(0, |vote| vote.0);
-        let id_seed =
-            hash_words([seed, now.0, term.0, vote, log.last_term().0, log.last_index().0]);
-        let held_requests = Vec::new();
-        let gate = RequestGate { initial_hard_state, durability_marker_id: id_seed, held_requests };
+        let id_seed = hash_u64s([seed, now.0, term.0, vote, log.last_term().0, log.last_index().0]);
+        let gate = RequestGate {
+            initial_hard_state,
+            durable_signal_message_id: id_seed,
+            requests_awaiting_sync: Vec::new(),
+        };
         Self { id_seed, is_initialized: false, request_gate: Some(gate) }
     }
 
     /// Mixes the term and log position of a leader's message into `id_seed`.
-    pub(crate) fn mix_into_seed(&mut self, now: Time, message: &Message) {
+    pub(crate) fn mix_message_into_seed(&mut self, now: Time, message: &Message) {
         let (commit_index, progress) = match message.body {
             MessageBody::Append { commit_index, previous_index, .. } => {
                 (commit_index, previous_index.0)
@@ -47,7 +50,7 @@ impl RequestIdSource {
             MessageBody::Heartbeat { commit_index, round } => (commit_index, round),
             _ => return,
         };
-        self.id_seed = hash_words([self.id_seed, now.0, message.term.0, commit_index.0, progress]);
+        self.id_seed = hash_u64s([self.id_seed, now.0, message.term.0, commit_index.0, progress]);
     }
 
     /// Returns a request ID for a recovery query (`Survey`); never 0.
@@ -56,18 +59,18 @@ impl RequestIdSource {
     }
 }
 
-/// Whether a stored vote is a reserved ID that counts restarts, rather than a vote for a node.
-pub(crate) fn is_restart_marker(vote: NodeId) -> bool {
-    vote.0 >> u32::BITS == FIRST_RESTART_MARKER.0 >> u32::BITS
+/// Whether the stored `vote` is not a real node's ID, but one of the reserved values used as a restart counter.
+pub(crate) fn is_restart_counter_vote(vote: NodeId) -> bool {
+    vote.0 >> u32::BITS == RESTART_COUNTER_FIRST_VOTE.0 >> u32::BITS
 }
 
-pub(crate) fn next_restart_marker(vote: Option<NodeId>) -> NodeId {
-    let next = vote.filter(|&vote| is_restart_marker(vote)).map(|mark| NodeId(mark.0 - 1));
-    next.filter(|&next| is_restart_marker(next)).unwrap_or(FIRST_RESTART_MARKER)
+pub(crate) fn next_restart_counter_vote(vote: Option<NodeId>) -> NodeId {
+    let next = vote.filter(|&vote| is_restart_counter_vote(vote)).map(|mark| NodeId(mark.0 - 1));
+    next.filter(|&next| is_restart_counter_vote(next)).unwrap_or(RESTART_COUNTER_FIRST_VOTE)
 }
 
 /// Hashes 64-bit integers with the `SplitMix64` mixing function.
-pub(crate) fn hash_words<const N: usize>(words: [u64; N]) -> u64 {
+pub(crate) fn hash_u64s<const N: usize>(words: [u64; N]) -> u64 {
     words.into_iter().fold(0, |hash, word| {
         let hash = (hash ^ word).wrapping_add(0x9E37_79B9_7F4A_7C15);
         let hash = (hash ^ (hash >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
@@ -76,7 +79,7 @@ pub(crate) fn hash_words<const N: usize>(words: [u64; N]) -> u64 {
     })
 }
 
-/// The first reserved node ID that is stored as the vote to count restarts. The upper half spells "LIFE" and fits a
-/// signed integer. The lower half counts down, so that a host which truncates the value does not read back a small node
-/// ID.
-const FIRST_RESTART_MARKER: NodeId = NodeId(0x4C49_4645_FFFF_FFFF);
+/// A replica counts its restarts by storing reserved node IDs as its vote; this is the first. The upper half spells
+/// "LIFE" and fits a signed integer. The lower half counts down, so that a host which truncates the value does not read
+/// back a small node ID.
+const RESTART_COUNTER_FIRST_VOTE: NodeId = NodeId(0x4C49_4645_FFFF_FFFF);

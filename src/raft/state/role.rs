@@ -30,12 +30,12 @@ pub(crate) struct Follower {
     /// When the election timer fires. It may be in the past while the timer is paused (`is_election_timer_paused`).
     pub(crate) election_at: Time,
     /// The index up to which the current leader's appends have proven that the local log matches the leader's.
-    pub(crate) leader_match_index: Index,
+    pub(crate) last_index_matching_leader: Index,
     /// The highest commit index in the current leader's heartbeats. This replica must have acknowledged that index.
-    pub(crate) heartbeat_commit: Index,
+    pub(crate) heartbeat_commit_index: Index,
     pub(crate) forwarded_reads: ForwardedReads,
-    /// Each member's acknowledged index, from which a follower computes the commit index. Empty without
-    /// `counts_everywhere`.
+    /// Each member's acknowledged index, which lets a follower compute the commit index without waiting for the leader.
+    /// Empty unless the `counts_everywhere` option is on.
     pub(crate) peer_acks: PeerAcks,
 }
 

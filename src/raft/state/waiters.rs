@@ -11,10 +11,10 @@ use crate::types::{Outcome, Output, Refusal, WaitFor};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiter {
     /// The context that was passed to `Raft::submit`.
-    pub(crate) context: u64,
+    pub(crate) caller_context: u64,
     pub(crate) wait_for: WaitFor,
     /// The CRC32C of a forwarded command, to detect a response that belongs to a request from before a restart.
-    pub(crate) checksum: Option<u32>,
+    pub(crate) forwarded_command_crc: Option<u32>,
 }
 
 /// A waiting proposal, with the term and index at which a leader appended it.
@@ -79,7 +79,7 @@ impl Waiters {
                 Some(term) if term != proposal.term => {
                     proposal.report_outcome(Outcome::Rejected(refusal), output);
                 }
-                Some(_) if proposal.waiter.checksum.is_none_or(is_own) => {
+                Some(_) if proposal.waiter.forwarded_command_crc.is_none_or(is_own) => {
                     self.handle_committed(proposal, output);
                 }
                 _ => proposal.report_outcome(Outcome::Unknown, output),
@@ -126,17 +126,17 @@ impl AppendedProposal {
     }
 
     fn report_outcome(self, outcome: Outcome, output: &mut Output) {
-        self.waiter.report(outcome, output);
+        self.waiter.report_outcome(outcome, output);
     }
 }
 
 impl Waiter {
-    pub(crate) fn new(context: u64, wait_for: WaitFor) -> Self {
-        Self { context, wait_for, checksum: None }
+    pub(crate) fn new(caller_context: u64, wait_for: WaitFor) -> Self {
+        Self { caller_context, wait_for, forwarded_command_crc: None }
     }
 
-    pub(crate) fn report(self, outcome: Outcome, output: &mut Output) {
-        output.outcomes.push((self.context, outcome));
+    pub(crate) fn report_outcome(self, outcome: Outcome, output: &mut Output) {
+        output.outcomes.push((self.caller_context, outcome));
     }
 }
 

@@ -39,7 +39,7 @@ pub enum ConfigurationError {
     /// A node that remains a voter is also listed as a learner.
     #[error("a configuration in which a voter is a learner")]
     VoterAndLearner,
-    /// The target of a change is itself transitional: it has `outgoing` or `voters_next` set.
+    /// The requested configuration is itself in the middle of a change: it has `outgoing` or `voters_next` set.
     #[error("a configuration on its way to another cannot be asked for")]
     Joint,
     /// A node in `voters_next` is neither a voter nor a learner.
@@ -126,7 +126,7 @@ impl Configuration {
         if !lists.iter().all(|list| ascending(list)) {
             return Err(ConfigurationError::Order);
         }
-        if !self.has_incarnations_of_members() {
+        if !self.is_incarnation_list_valid() {
             return Err(ConfigurationError::Incarnations);
         }
         if self.is_staged() {
@@ -154,7 +154,7 @@ impl Configuration {
         Ok(())
     }
 
-    fn has_incarnations_of_members(&self) -> bool {
+    fn is_incarnation_list_valid(&self) -> bool {
         let list = &self.incarnations;
         list.is_sorted_by(|a, b| a.0 < b.0)
             && list.iter().all(|&(node, incarnation)| self.is_member(node) && incarnation.0 > 0)

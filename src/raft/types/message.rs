@@ -136,7 +136,8 @@ pub enum MessageBody {
     },
     /// The response to `Survey`. The message's term is the responder's current term.
     SurveyResponse {
-        /// The ID of the request being answered; 0 if a new group's initial voter announces that it can now vote.
+        /// The ID of the request being answered. It is 0 if there was no request: a new group's initial voter sends
+        /// this message unasked, to announce that it can now vote.
         request: u64,
         /// The state of the responder's term and log.
         standing: Standing,
@@ -146,7 +147,7 @@ pub enum MessageBody {
 /// A replica's report on its own state, in a `SurveyResponse`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Whether the responder's stored term is intact.
+    /// Whether the responder's term can be trusted, because it has not lost the term stored on its disk.
     pub certain: bool,
     /// Whether the responder has no term and no entries, or is still recovering from an empty disk.
     pub blank: bool,

@@ -57,7 +57,7 @@ pub enum Bug {
     TruncatesWithoutConflict,
     /// The leader counts an acknowledgement from an earlier term.
     AckOfAnyTerm,
-    /// A stale rejection moves the next index back to entries that are already acknowledged.
+    /// Bug: an outdated append rejection moves a follower's next index back to entries that it has acknowledged.
     RefusalBelowMatch,
     /// Appends that were lost are never sent again (etcd#14633).
     LostAppendsStayLost,
@@ -159,7 +159,8 @@ pub enum Bug {
     AnySurveyCounts,
     /// A replica with a blank disk assumes that the group is new, and votes immediately.
     BlankReplicaVotesAtOnce,
-    /// A wiped voter whose disk ID is in the configuration skips asking for its peers' terms. Only a learner may skip that.
+    /// A voter that lost its data skips asking peers for their terms if the configuration lists its disk ID. That
+    /// shortcut is safe only for a learner.
     NamedReplicaIsCertain,
     /// A replica that replays the log onto an empty disk mistakes a later configuration for the group's initial one.
     PastConfigurationIsAFirstStart,
@@ -173,7 +174,7 @@ pub enum Bug {
     LifeNotRecorded,
     /// A restarted follower sends a request before the write that makes its ID unique is durable.
     RequestBeforeLifeIsRecorded,
-    /// A recovery query keeps its initial request ID after a leader is known, so old responses can match it.
+    /// After data loss, a replica queries the leader with an old request ID, so it may accept a stale response.
     SurveyKeepsItsNumber,
     /// A forwarded command is reported as done without checking the committed entry's checksum.
     AnyEntryIsTheSubmittedOne,

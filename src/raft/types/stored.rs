@@ -9,8 +9,8 @@ use super::{Configuration, Entry};
 pub struct HardState {
     /// The latest term that this replica has seen.
     pub term: Term,
-    /// The candidate that this replica voted for in `term`. After a restart the vote may change within the term to
-    /// a reserved ID with which [`Raft::new`](super::super::Raft::new) counts restarts, so store all 64 bits.
+    /// The candidate that this replica voted for in `term`. Store all 64 bits: [`Raft::new`](super::super::Raft::new)
+    /// also counts restarts here, as reserved node IDs, so after a restart the value may change within a term.
     pub vote: Option<NodeId>,
 }
 
@@ -60,7 +60,7 @@ impl Stored {
 pub enum Doubt {
     /// Acknowledged entries may be lost. The term and vote are intact.
     Entries,
-    /// The term and vote may be lost, and entries too.
+    /// The replica's disk may have lost its term and vote, as well as log entries.
     Votes,
     /// The disk is empty: it is either new or has lost everything.
     Blank,

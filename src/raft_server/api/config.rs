@@ -30,8 +30,8 @@ pub struct HostConfig {
     pub request_timeout: Duration,
     /// Lets leaders answer reads without asking a majority, which trusts the rates of the clocks. Off by default.
     pub lease: Option<Lease>,
-    /// Bytes of log after which snapshots are taken, shared evenly by the host's groups: 64 MiB. A group also waits
-    /// until its log is as large as its last snapshot.
+    /// The log size that triggers snapshots, divided evenly among the host's groups; 64 MiB by default. A group also
+    /// waits until its log is as large as its last snapshot.
     pub log_bytes: u64,
     /// Bytes of log that a leader with a machine on disk keeps while a member fetches its snapshot: 1 GiB. If
     /// more is written meanwhile, that member needs another snapshot. The bundled storage keeps this log on disk.
@@ -92,7 +92,7 @@ pub(crate) enum Bootstrap {
     Join(Vec<Address>),
 }
 
-/// The initial members and lane count, on which a group's founders must agree.
+/// A new group's members and number of Raft logs (lanes). All servers that create the group must agree on them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct InitialConfig {
     pub(crate) members: Members,
@@ -100,10 +100,10 @@ pub(crate) struct InitialConfig {
 }
 
 impl GroupConfig {
-    /// A group with one leader, which begins with these members. Pass the same members on each of them.
+    /// Configures a single-leader group with these initial members. Pass the same list on each member.
     ///
-    /// The group is founded once all its voters have met, because an empty storage may be a lost one. If another
-    /// member knows the group already, this server gets its copy from there.
+    /// The group is created only once all its voters are in contact, because empty storage could also mean lost data.
+    /// If another member already has the group, this server gets its copy from there.
     pub fn new(group: GroupId, members: Members) -> Self {
         Self::with_lanes(group, members, 1)
     }

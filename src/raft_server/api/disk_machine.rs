@@ -57,8 +57,8 @@ pub trait DiskStateMachine: Sized + 'static {
         id: SnapshotId,
     ) -> impl Future<Output = Result<Self::Writer, BoxError>> + 'static;
 
-    /// Replaces the stored state by a received snapshot and the number `applied`, atomically and durably. Returns the
-    /// machine that takes this one's place. Until then this one gets queries, but no commands. An error stops the server.
+    /// Atomically and durably replaces the stored state by a received snapshot, which includes `applied` commands.
+    /// Returns the new state machine. Until then, `self` gets queries but no commands. An error stops the server.
     fn load_snapshot(
         &mut self,
         id: SnapshotId,

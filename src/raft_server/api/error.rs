@@ -227,9 +227,9 @@ pub enum ConfigError {
     FoundersDiffer {
         /// The founding member whose configuration differs.
         node: NodeId,
-        /// The members that the other founder was given.
+        /// The conflicting member list with which another of the group's initial servers was configured.
         members: Members,
-        /// The number of lanes that the other founder was given.
+        /// The number of parallel Raft logs (lanes) that the other initial member was configured with.
         lanes: u16,
     },
     /// The group's ID is too large.
@@ -248,10 +248,10 @@ pub enum ConfigError {
         /// The maximum number of lanes in a group.
         max: u16,
     },
-    /// The group was founded with another number of lanes.
+    /// The group was created with a different number of parallel Raft logs (lanes) than was requested.
     #[error("the group was founded with {founded} lane(s), and cannot change to {asked}")]
     LanesDiffer {
-        /// The number of lanes that the group was created with.
+        /// The number of parallel Raft logs (lanes) that the group was created with.
         founded: u16,
         /// The requested number of lanes.
         asked: u16,
@@ -261,7 +261,7 @@ pub enum ConfigError {
     NoSuchLane {
         /// The requested lane number.
         lane: u16,
-        /// The group's number of lanes.
+        /// The number of parallel Raft logs (lanes) that the group has.
         lanes: u16,
     },
     /// Only a voter can lead.

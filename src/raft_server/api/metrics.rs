@@ -10,7 +10,7 @@ use sunstar_base::NodeId;
 pub struct Metrics {
     /// The number of commands in this server's state, as in [`Status::applied`](crate::Status::applied).
     pub applied: u64,
-    /// The number of committed entries that wait to be applied, or to be ordered against another lane's entries.
+    /// The number of committed entries not yet applied, including those not yet merged with the group's other logs.
     pub unapplied_entries: u64,
     /// The total size of the unanswered requests, in bytes. Limited by `pending_bytes_max`.
     pub pending_bytes: u64,
@@ -32,7 +32,7 @@ pub struct Metrics {
     pub host: HostMetrics,
 }
 
-/// What a lane's leader knows of another member.
+/// A follower's replication state, as seen by the leader of one of the group's Raft logs (lanes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FollowerMetrics {
@@ -58,7 +58,7 @@ pub struct HostMetrics {
     pub log_write_time: Duration,
     /// Counts the bytes of frames to other hosts.
     pub sent_bytes: u64,
-    /// Counts the bytes of frames from other hosts.
+    /// The total bytes of the messages received from other hosts.
     pub received_bytes: u64,
     /// Whether the disk is full, so that commands are refused.
     pub is_disk_full: bool,

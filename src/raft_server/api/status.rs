@@ -17,13 +17,13 @@ pub struct Status {
     /// The most recently requested membership; the founders, or empty, while the server looks for its group. May be
     /// stale after a restart until a leader makes contact, so pass a read barrier first.
     pub members: Members,
-    /// The current voters of all lanes. During a membership change they differ from the voters in `members`.
+    /// The current voters of all the group's Raft logs. They differ from those in `members` during a membership change.
     pub voters: Vec<NodeId>,
     /// Whether a change to `members` is still in progress.
     pub is_changing: bool,
     /// The other members that do not answer this host.
     pub unreachable: Vec<NodeId>,
-    /// The group's logs: one, unless it was founded with lanes.
+    /// The status of each of the group's Raft logs. There is one, unless the group was created with several leaders.
     pub lanes: Vec<LaneStatus>,
     /// The number of commands in this server's state.
     pub applied: u64,
@@ -37,8 +37,8 @@ impl Status {
         self.lanes.first().and_then(|lane| lane.leader)
     }
 
-    /// Returns a key for choosing the most up-to-date survivor after a lost majority: the last entry's term and index,
-    /// each summed over the lanes. With one lane, the highest-ranked survivor has all surviving acknowledged commands.
+    /// Returns a sort key for finding the most up-to-date member after a lost majority: its last log term and index,
+    /// summed over the group's logs. With one log, the top member has every acknowledged command that survived.
     pub fn recency(&self) -> (u64, u64) {
         self.lanes.iter().fold((0, 0), |(terms, indices), lane| {
             (terms + lane.last_term, indices + lane.last_index)

@@ -14,7 +14,7 @@ use crate::api::config::{Bootstrap, GroupConfig};
 use crate::api::error::{ConfigError, Error};
 use crate::api::machine::Replicated;
 use crate::parts::{CHUNK_BYTES_MAX, FRAME_BYTES_MAX, StorageError};
-use crate::protocol::calls::{Call, ExportRequest, Request};
+use crate::protocol::calls::{ExportRequest, GroupRequest, Request};
 use crate::protocol::export::{ExportPreamble, ImportRequest};
 
 const MAGIC: &[u8; 8] = b"SUNSREXP";
@@ -24,7 +24,7 @@ const VERSION: u32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ExportMode {
-    /// The state with every command that was answered before the call, as for a backup. It needs a majority.
+    /// Exports an up-to-date state, with every command acknowledged so far, as for a backup. Requires a quorum.
     Current,
     /// Exports everything that this member has stored, for a group that has lost its majority. It may lack acknowledged
     /// commands, and have others that were never committed. Take the survivor with the highest
@@ -56,16 +56,16 @@ impl<M: Replicated> Handle<M> {
             self.read_barrier().await?;
         }
         let (chunk_sender, mut taken) = mpsc::channel(1);
-        let exported = self.call(move |done| {
-            Call::Export(ExportRequest { includes_unapplied, chunk_sender, done })
+        let exported = self.call(move |on_done| {
+            let request = ExportRequest { includes_unapplied, chunk_sender, on_done };
+            GroupRequest::Export(request)
         });
         let writing = async {
             out.write_all(&[&MAGIC[..], &VERSION.to_le_bytes()].concat()).await?;
             let mut checksum = 0;
             while let Some(part) = taken.next().await {
-                let length = u32::try_from(part.len())
-                    .expect("a part is smaller than a frame")
-                    .to_le_bytes();
+                let length = u32::try_from(part.len()).expect("a part is smaller than a frame");
+                let length = length.to_le_bytes();
                 checksum = crc32c_append(crc32c_append(checksum, &length), &part);
                 out.write_all(&[length, checksum.to_le_bytes()].concat()).await?;
                 out.write_all(&part).await?;
@@ -105,9 +105,9 @@ impl HostHandle {
             return Err(ConfigError::Setting { setting, rule }.into());
         };
         let mut parts = ExportReader { input, checksum: 0 };
-        let (preamble, (mut sender, chunks)) = (parts.preamble().await?, mpsc::channel(1));
+        let (preamble, (mut sender, chunks)) = (parts.read_preamble().await?, mpsc::channel(1));
         let import = Box::new(ImportRequest { group, initial_config, preamble, chunks });
-        let imported = self.request(|done| Request::Import(import, done));
+        let imported = self.request(|done| Request::ImportGroup(import, done));
         let sending = async move {
             // If the host stops accepting chunks, its response carries the reason.
             while poll_fn(|context| sender.poll_ready(context)).await.is_ok() {
@@ -130,21 +130,22 @@ struct ExportReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> ExportReader<R> {
-    async fn preamble(&mut self) -> Result<ExportPreamble, StorageError> {
+    async fn read_preamble(&mut self) -> Result<ExportPreamble, StorageError> {
         if self.read_bytes(MAGIC.len()).await? != MAGIC {
-            return Err(invalid_export("it does not begin as an export does"));
+            return Err(invalid_export_error("it does not begin as an export does"));
         }
         let version = self.read_u32().await?;
         if version != VERSION {
             let detail =
                 format!("it has format version {version}, and this program reads {VERSION}");
-            return Err(invalid_export(detail));
+            return Err(invalid_export_error(detail));
         }
         let head = self.read_chunk(CHUNK_BYTES_MAX).await?;
-        let (mut preamble, count) = ExportPreamble::decode_header(&head).map_err(invalid_export)?;
+        let (mut preamble, count) =
+            ExportPreamble::decode_header(&head).map_err(invalid_export_error)?;
         for _ in 0..count {
             let entry = self.read_chunk(FRAME_BYTES_MAX).await?;
-            preamble.push_entry(&entry).map_err(invalid_export)?;
+            preamble.push_entry(&entry).map_err(invalid_export_error)?;
         }
         Ok(preamble)
     }
@@ -152,12 +153,12 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
     async fn read_chunk(&mut self, bytes_max: usize) -> Result<Vec<u8>, StorageError> {
         let (length, checksum) = (self.read_u32().await?, self.read_u32().await?);
         if length as usize > bytes_max {
-            return Err(invalid_export("a part is too long"));
+            return Err(invalid_export_error("a part is too long"));
         }
         let part = self.read_bytes(length as usize).await?;
         self.checksum = crc32c_append(crc32c_append(self.checksum, &length.to_le_bytes()), &part);
         let is_intact = checksum == self.checksum;
-        if is_intact { Ok(part) } else { Err(invalid_export("a checksum is wrong")) }
+        if is_intact { Ok(part) } else { Err(invalid_export_error("a checksum is wrong")) }
     }
 
     async fn read_u32(&mut self) -> Result<u32, StorageError> {
@@ -169,14 +170,14 @@ impl<R: AsyncRead + Unpin> ExportReader<R> {
         match self.input.read_exact(&mut bytes).await {
             Ok(()) => Ok(bytes),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                Err(invalid_export("it ends early"))
+                Err(invalid_export_error("it ends early"))
             }
             Err(error) => Err(StorageError::io("read the export", error)),
         }
     }
 }
 
-fn invalid_export(reason: impl std::fmt::Display) -> StorageError {
+fn invalid_export_error(reason: impl std::fmt::Display) -> StorageError {
     let detail = format!("{reason}. Take another copy, or export again");
     StorageError::Unusable { what: "the export".to_owned(), detail }
 }

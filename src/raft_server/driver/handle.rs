@@ -8,9 +8,9 @@ use sunstar_base::{GroupId, NodeId};
 use super::events::Events;
 use super::host::Host;
 use super::mailbox::output_callback;
-use super::remote_calls::{CallSender, Pending};
+use super::remote_calls::{Pending, RemoteCallSender};
 use super::server::Server;
-use super::shared_machine::SharedMachine;
+use super::shared_machine::SharedStateMachine;
 use crate::api::config::GroupConfig;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
@@ -18,7 +18,7 @@ use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
 use crate::api::status::Status;
-use crate::protocol::calls::{Call, Callback, Request};
+use crate::protocol::calls::{Callback, GroupRequest, Request};
 use crate::protocol::panics::catch_panic;
 use crate::protocol::roster::MembershipChange;
 
@@ -26,7 +26,7 @@ use crate::protocol::roster::MembershipChange;
 #[derive(Clone)]
 pub struct HostHandle {
     node: NodeId,
-    call_sender: CallSender<Host>,
+    call_sender: RemoteCallSender<Host>,
 }
 
 /// A [`Server`] for any thread, with the same calls. Clones are cheap, and dropping them stops nothing.
@@ -35,7 +35,7 @@ pub struct HostHandle {
 pub struct Handle<M> {
     host: HostHandle,
     group: GroupId,
-    generation: u64,
+    server_instance_id: u64,
     machine_type: PhantomData<fn() -> M>,
 }
 
@@ -49,8 +49,9 @@ impl Host {
 impl<M: Replicated> Server<M> {
     /// Returns a handle for other threads.
     pub fn handle(&self) -> Handle<M> {
-        let (host, group, generation) = (self.host().handle(), self.group(), self.generation());
-        Handle { host, group, generation, machine_type: PhantomData }
+        let (host, group, server_instance_id) =
+            (self.host().handle(), self.group(), self.instance_id());
+        Handle { host, group, server_instance_id, machine_type: PhantomData }
     }
 }
 
@@ -66,7 +67,8 @@ impl HostHandle {
         config: GroupConfig,
         make_empty: impl Fn() -> M + Send + 'static,
     ) -> Pending<Handle<M>> {
-        self.start_with_machine(config, || Ok(SharedMachine::from_memory_machine(make_empty)))
+        let open = || Ok(SharedStateMachine::from_memory_machine(make_empty));
+        self.start_with_machine(config, open)
     }
 
     /// Starts a server for an on-disk state machine. See [`Host::start_on_disk`]. `open` blocks the host's thread and
@@ -76,15 +78,16 @@ impl HostHandle {
         config: GroupConfig,
         open: impl FnOnce() -> Result<D, BoxError> + Send + 'static,
     ) -> Pending<Handle<OnDisk<D>>> {
-        self.start_with_machine(config, || SharedMachine::from_disk_machine(catch_panic(open)?))
+        let open = || SharedStateMachine::from_disk_machine(catch_panic(open)?);
+        self.start_with_machine(config, open)
     }
 
     fn start_with_machine<M: Replicated>(
         &self,
         config: GroupConfig,
-        open: impl FnOnce() -> Result<SharedMachine<M>, Reason> + Send + 'static,
+        open: impl FnOnce() -> Result<SharedStateMachine<M>, Reason> + Send + 'static,
     ) -> Pending<Handle<M>> {
-        self.call_sender.run_on_host(|host, done: Callback<Handle<M>>| match host {
+        self.call_sender.run_on_host_thread(|host, done: Callback<Handle<M>>| match host {
             Ok(host) => {
                 let done = |server: Result<Server<M>, Error>| done(server.map(|it| it.handle()));
                 host.request_start(config, open(), Box::new(done));
@@ -95,12 +98,12 @@ impl HostHandle {
 
     /// Deletes this host's data of a stopped group. See [`Host::delete`].
     pub fn delete(&self, group: GroupId) -> Pending<()> {
-        self.request(move |done| Request::Delete { group, keeps_tombstone: true, done })
+        self.request(move |on_done| Request::DeleteGroup { group, keeps_tombstone: true, on_done })
     }
 
     /// Deletes a stopped group's data, including its tombstone. See [`Host::forget`].
     pub fn forget(&self, group: GroupId) -> Pending<()> {
-        self.request(move |done| Request::Delete { group, keeps_tombstone: false, done })
+        self.request(move |on_done| Request::DeleteGroup { group, keeps_tombstone: false, on_done })
     }
 
     /// Rebuilds a group's state from storage. See [`Host::salvage`]. `query` gets the state, on the host's thread.
@@ -111,7 +114,7 @@ impl HostHandle {
         query: impl FnOnce(M) -> R + Send + 'static,
     ) -> Pending<R> {
         let query = |state| catch_panic(|| query(state)).map_err(Error::Rejected);
-        self.call_sender.run_on_host(move |host, done: Callback<R>| match host {
+        self.call_sender.run_on_host_thread(move |host, done: Callback<R>| match host {
             Ok(host) => {
                 host.request_salvage(group, make_empty, Box::new(|it| done(it.and_then(query))));
             }
@@ -128,7 +131,7 @@ impl HostHandle {
         &self,
         make: impl FnOnce(Callback<()>) -> Request + Send + 'static,
     ) -> Pending<()> {
-        self.call_sender.run_on_host(|host, done| match host {
+        self.call_sender.run_on_host_thread(|host, done| match host {
             Ok(host) => host.mailbox().push(make(done)),
             Err(reason) => make(done).fail(Error::Rejected(reason)),
         })
@@ -163,7 +166,7 @@ impl<M: Replicated> Handle<M> {
         self.with_server(move |server, done: Callback<R>| match server {
             Ok(server) => {
                 let done = output_callback(|output| done(output.map(convert)));
-                server.call_with_command(&command, |at| Call::Submit(at, done));
+                server.call_with_command(&command, |at| GroupRequest::Submit(at, done));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -173,7 +176,7 @@ impl<M: Replicated> Handle<M> {
     pub fn enqueue(&self, command: impl Into<Vec<u8>>) -> Pending<()> {
         let command = command.into();
         self.with_server(move |server, done| match server {
-            Ok(server) => server.call_with_command(&command, |at| Call::Enqueue(at, done)),
+            Ok(server) => server.call_with_command(&command, |at| GroupRequest::Enqueue(at, done)),
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
     }
@@ -189,7 +192,7 @@ impl<M: Replicated> Handle<M> {
                 let read = move |passed: Result<(), Error>| {
                     done(passed.and_then(|()| reader.query(query)));
                 };
-                server.call(Call::ReadBarrier(Box::new(read)));
+                server.call(GroupRequest::ReadBarrier(Box::new(read)));
             }
             Err(reason) => done(Err(Error::Rejected(reason))),
         })
@@ -197,7 +200,7 @@ impl<M: Replicated> Handle<M> {
 
     /// Waits until this member has applied all acknowledged commands. See [`Server::read_barrier`].
     pub fn read_barrier(&self) -> Pending<()> {
-        self.call(Call::ReadBarrier)
+        self.call(GroupRequest::ReadBarrier)
     }
 
     /// Reads the local state. See [`Server::read_stale`]. `query` runs on the host's thread, so keep it short.
@@ -212,7 +215,7 @@ impl<M: Replicated> Handle<M> {
 
     /// Waits until the group has a leader and this member has caught up. See [`Server::ready`].
     pub fn ready(&self) -> Pending<()> {
-        self.call(Call::AwaitReady)
+        self.call(GroupRequest::AwaitReady)
     }
 
     /// Replaces the group's members. See [`Server::change_members`].
@@ -223,7 +226,7 @@ impl<M: Replicated> Handle<M> {
     /// Replaces the members only if they are the `expected` ones. See [`Server::change_members_from`].
     pub fn change_members_from(&self, expected: Members, members: Members) -> Pending<()> {
         let change = MembershipChange::SetMembers(members);
-        self.call(|done| Call::Reconfigure(change.into(), Some(Box::new(expected)), done))
+        self.call(|done| GroupRequest::Reconfigure(change.into(), Some(Box::new(expected)), done))
     }
 
     /// Adds a voter, or promotes a learner. See [`Server::add_voter`].
@@ -253,43 +256,43 @@ impl<M: Replicated> Handle<M> {
 
     /// Takes a snapshot and compacts the log. See [`Server::snapshot`].
     pub fn snapshot(&self) -> Pending<()> {
-        self.call(Call::TakeSnapshot)
+        self.call(GroupRequest::TakeSnapshot)
     }
 
     /// Returns this member's view of the group. See [`Server::status`].
     pub fn status(&self) -> Pending<Status> {
-        self.call(Call::Status)
+        self.call(GroupRequest::Status)
     }
 
     /// Returns this member's metrics. See [`Server::metrics`].
     pub fn metrics(&self) -> Pending<Metrics> {
-        self.call(Call::Metrics)
+        self.call(GroupRequest::Metrics)
     }
 
     /// Subscribes to leader, membership and phase changes. See [`Server::events`].
     pub fn events(&self) -> Events {
         let (sender, events) = Events::new();
-        drop(self.call::<()>(|_| Call::Subscribe(sender)));
+        drop(self.call::<()>(|_| GroupRequest::Subscribe(sender)));
         events
     }
 
     /// Stops this server, which stays a member. See [`Server::stop`].
     pub fn stop(&self) -> Pending<()> {
-        self.call(Call::Stop)
+        self.call(GroupRequest::Stop)
     }
 
     /// Waits until the server has stopped. See [`Server::stopped`].
     pub fn stopped(&self) -> Pending<()> {
-        self.call(Call::AwaitStop)
+        self.call(GroupRequest::AwaitStop)
     }
 
     fn request_change(&self, change: MembershipChange) -> Pending<()> {
-        self.call(|done| Call::Reconfigure(change.into(), None, done))
+        self.call(|done| GroupRequest::Reconfigure(change.into(), None, done))
     }
 
     pub(super) fn call<T: Send + 'static>(
         &self,
-        make: impl FnOnce(Callback<T>) -> Call + Send + 'static,
+        make: impl FnOnce(Callback<T>) -> GroupRequest + Send + 'static,
     ) -> Pending<T> {
         self.with_server(|server, done| match server {
             Ok(server) => server.call(make(done)),
@@ -301,8 +304,8 @@ impl<M: Replicated> Handle<M> {
         &self,
         call: impl FnOnce(Result<Server<M>, Reason>, Callback<T>) + Send + 'static,
     ) -> Pending<T> {
-        let (group, number) = (self.group, self.generation);
-        self.host.call_sender.run_on_host(move |host, done| {
+        let (group, number) = (self.group, self.server_instance_id);
+        self.host.call_sender.run_on_host_thread(move |host, done| {
             call(host.and_then(|it| it.find_server(group, number)), done);
         })
     }

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use sunstar_base::{GroupId, NodeId};
 
 use super::mailbox::{Mailbox, start_call};
-use super::remote_calls::CallSender;
-use super::shared_machine::SharedMachine;
+use super::remote_calls::RemoteCallSender;
+use super::shared_machine::SharedStateMachine;
 use crate::api::error::{Error, Reason};
 use crate::api::machine::StateMachine;
 use crate::protocol::calls::{Callback, Request};
@@ -25,22 +25,22 @@ pub struct Host(pub(super) Rc<HostState>);
 pub(super) struct HostState {
     node: NodeId,
     mailbox: Mailbox,
-    pub call_sender: CallSender<Host>,
+    pub call_sender: RemoteCallSender<Host>,
     /// The newest server of each group, for looking up the target of a cross-thread call.
-    pub servers: RefCell<BTreeMap<GroupId, ServerEntry>>,
+    pub servers_by_group: RefCell<BTreeMap<GroupId, RegisteredServer>>,
 }
 
-pub(super) struct ServerEntry {
+pub(super) struct RegisteredServer {
     /// Incremented each time the group starts on this host, so that an old handle never reaches a newer server.
-    pub generation: u64,
+    pub instance_id: u64,
     /// The type-erased `Server`, or the reason why it has stopped.
     pub server: Result<Box<dyn Any>, Reason>,
 }
 
 impl Host {
-    pub(super) fn with_call_sender(node: NodeId, call_sender: CallSender<Self>) -> Self {
-        let (mailbox, servers) = Default::default();
-        Self(Rc::new(HostState { node, mailbox, call_sender, servers }))
+    pub(super) fn with_call_sender(node: NodeId, call_sender: RemoteCallSender<Self>) -> Self {
+        let (mailbox, servers_by_group) = Default::default();
+        Self(Rc::new(HostState { node, mailbox, call_sender, servers_by_group }))
     }
 
     /// The host's ID.
@@ -55,9 +55,8 @@ impl Host {
     /// # Errors
     /// If the group runs here, or the storage fails.
     pub fn delete(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
-        start_call(|done| {
-            self.mailbox().push(Request::Delete { group, keeps_tombstone: true, done });
-        })
+        let request = |on_done| Request::DeleteGroup { group, keeps_tombstone: true, on_done };
+        start_call(|on_done| self.mailbox().push(request(on_done)))
     }
 
     /// As [`delete`](Self::delete), and removes the group's tombstone too. Call it only for a group that exists nowhere
@@ -66,9 +65,8 @@ impl Host {
     /// # Errors
     /// As for [`delete`](Self::delete).
     pub fn forget(&self, group: GroupId) -> impl Future<Output = Result<(), Error>> + use<> {
-        start_call(|done| {
-            self.mailbox().push(Request::Delete { group, keeps_tombstone: false, done });
-        })
+        let request = |on_done| Request::DeleteGroup { group, keeps_tombstone: false, on_done };
+        start_call(|on_done| self.mailbox().push(request(on_done)))
     }
 
     /// Rebuilds the state machine from this host's storage, for a group that has lost its majority. Its server must be
@@ -106,18 +104,18 @@ impl Host {
         make_empty: impl Fn() -> M + 'static,
         done: Callback<M>,
     ) {
-        let (placeholder, SharedMachine { state, machine }) =
-            (make_empty(), SharedMachine::from_memory_machine(make_empty));
+        let (placeholder, SharedStateMachine { state, machine }) =
+            (make_empty(), SharedStateMachine::from_memory_machine(make_empty));
         let salvaged =
             move |result: Result<(), Error>| done(result.map(|()| state.replace(placeholder)));
-        self.mailbox().push(Request::Salvage(group, machine, Box::new(salvaged)));
+        self.mailbox().push(Request::SalvageGroup(group, machine, Box::new(salvaged)));
     }
 
     /// Fails all queued and future requests with `reason`, once the host's future has ended.
     pub(super) fn close(&self, reason: &Reason) {
         self.mailbox().close(reason);
         // Break the reference cycle between the host and its servers.
-        self.0.servers.take();
+        self.0.servers_by_group.take();
     }
 }
 

@@ -12,7 +12,7 @@ use crate::api::disk_machine::SnapshotId;
 use crate::api::error::{Error, Reason};
 use crate::parts::{SnapshotReader, SnapshotWriter, Storage, StorageError, StoredLog};
 use crate::protocol::calls::ExportRequest;
-use crate::protocol::jobs::{CancelToken, Job, JobResult, LoadedGroup, Pipe};
+use crate::protocol::jobs::{CancelToken, Job, JobResult, LoadedGroup, SnapshotChunkPipe};
 use crate::protocol::machine::{Machine, RecordSink, RecordSource};
 use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader, StoredSnapshot};
 
@@ -27,10 +27,10 @@ impl<S: Storage> JobWorker<'_, S> {
     pub(super) async fn run_job(self, job: Job) -> JobResult {
         match job {
             Job::LoadGroup(machine, wanted) => {
-                JobResult::Load(self.load_group(machine, wanted).await)
+                JobResult::LoadGroup(self.load_group(machine, wanted).await)
             }
             Job::SaveSnapshot(header, source, wanted) => {
-                JobResult::Save(self.save_snapshot(*header, source, wanted).await)
+                JobResult::SaveSnapshot(self.save_snapshot(*header, source, wanted).await)
             }
             Job::ReceiveSnapshot(header, (machine, id), pipe) => {
                 JobResult::ReceiveSnapshot(self.receive_snapshot(*header, machine, id, pipe).await)
@@ -41,18 +41,20 @@ impl<S: Storage> JobWorker<'_, S> {
             Job::Export(export, front, source, wanted) => {
                 self.export(export, front, source, wanted).await
             }
-            Job::Import(header, chunks) => JobResult::Save(self.import(*header, chunks).await),
-            Job::Spill(lane, entries) => {
+            Job::ImportSnapshot(header, chunks) => {
+                JobResult::SaveSnapshot(self.import_snapshot(*header, chunks).await)
+            }
+            Job::SpillEntries(lane, entries) => {
                 let spilled = self.storage.spill(entries).await.inspect_err(|error| {
                     tracing::warn!(group = %self.group, "keeping a follower's entries in memory: {error}");
                 });
                 JobResult::SpillEntries(lane, spilled.unwrap_or_default())
             }
-            Job::ReadSpill(lane, request, spill) => {
+            Job::ReadSpilledEntries(lane, request, spill) => {
                 let entries = spill.read(request.from).await.inspect_err(|error| {
                     tracing::warn!(group = %self.group, "a follower needs another snapshot: {error}");
                 });
-                JobResult::ReadSpill(lane, request, entries.unwrap_or_default())
+                JobResult::ReadSpilledEntries(lane, request, entries.unwrap_or_default())
             }
             Job::RemoveSnapshot => JobResult::RemoveSnapshot(
                 self.storage.remove_snapshot(self.group).await.map_err(Reason::from),
@@ -67,7 +69,7 @@ impl<S: Storage> JobWorker<'_, S> {
     ) -> Result<Option<LoadedGroup>, Reason> {
         let Self { storage, group, .. } = *self;
         let Some(mut reader) = storage.open_snapshot(group).await? else {
-            // A member stores a snapshot before it uses its log, so a used log without a snapshot means lost data.
+            // A member stores a snapshot before it logs a term or entry, so either without a snapshot means lost data.
             let is_used =
                 |log: StoredLog| log.hard_state.term > Term::ZERO || !log.entries.is_empty();
             if storage.read_log(group).await?.is_some_and(is_used) {
@@ -85,7 +87,7 @@ impl<S: Storage> JobWorker<'_, S> {
         if header.body_kind == SnapshotBodyKind::Tombstone {
             return Ok(Some((StoredSnapshot { header, bytes }, logs)));
         }
-        for log in header.founding.log_ids(group) {
+        for log in header.founding_record.raft_log_ids(group) {
             let stored_log = storage.read_log(log).await?;
             logs.push(stored_log.ok_or_else(|| damage_error("log", log, "it is missing"))?);
         }
@@ -97,10 +99,10 @@ impl<S: Storage> JobWorker<'_, S> {
                 Ok(reader.read().await?.inspect(|chunk| bytes += chunk.len() as u64))
             };
             let mut sink = machine.begin_restore(id);
-            self.pacer.unpack_records(get, &mut *sink, header.commands).await?;
+            self.pacer.unpack_records(get, &mut *sink, header.command_count).await?;
             sink.install();
             if machine.stored().is_some() {
-                return Ok(Some((self.save_header_only(header).await?, logs)));
+                return Ok(Some((self.save_header_only_snapshot(header).await?, logs)));
             }
         }
         Ok(Some((StoredSnapshot { header, bytes }, logs)))
@@ -112,10 +114,10 @@ impl<S: Storage> JobWorker<'_, S> {
         mut source: Box<dyn RecordSource>,
         wanted: CancelToken,
     ) -> Result<StoredSnapshot, Reason> {
-        if header.body_kind == SnapshotBodyKind::StoredByMachine {
-            // Await the on-disk state machine's sync first, so that a storage error cannot hide a failed sync.
+        if header.body_kind == SnapshotBodyKind::KeptByOnDiskMachine {
+            // This read waits for the state machine's disk sync. Do it first, so no storage error masks its failure.
             self.pacer.run_step(source.read()).await?;
-            return self.save_header_only(header).await;
+            return self.save_header_only_snapshot(header).await;
         }
         let (mut writer, mut bytes) = (self.storage.create_snapshot(self.group).await?, 0);
         let put = async |chunk: Vec<u8>| {
@@ -133,7 +135,7 @@ impl<S: Storage> JobWorker<'_, S> {
         header: SnapshotHeader,
         machine: Rc<dyn Machine>,
         id: SnapshotId,
-        pipe: Pipe,
+        pipe: SnapshotChunkPipe,
     ) -> Result<(StoredSnapshot, Box<dyn RecordSink>), Reason> {
         let is_in_memory = machine.stored().is_none();
         let mut copy = if is_in_memory { Some(self.begin_snapshot(&header).await?) } else { None };
@@ -150,9 +152,9 @@ impl<S: Storage> JobWorker<'_, S> {
         };
         let mut sink = machine.begin_restore(id);
         // Restore before committing, so that an unreadable snapshot never replaces a readable one.
-        self.pacer.unpack_records(get, &mut *sink, header.state_command_count()).await?;
+        self.pacer.unpack_records(get, &mut *sink, header.applied_command_count()).await?;
         let Some((writer, bytes)) = copy else {
-            return Ok((self.save_header_only(header).await?, sink));
+            return Ok((self.save_header_only_snapshot(header).await?, sink));
         };
         writer.commit().await?;
         Ok((StoredSnapshot { header, bytes }, sink))
@@ -161,7 +163,7 @@ impl<S: Storage> JobWorker<'_, S> {
     async fn send_snapshot(
         &self,
         taken: Option<(Box<SnapshotHeader>, Box<dyn RecordSource>)>,
-        pipe: Pipe,
+        pipe: SnapshotChunkPipe,
     ) -> Result<(), Reason> {
         let put = async |chunk| {
             pipe.push(chunk);
@@ -183,7 +185,7 @@ impl<S: Storage> JobWorker<'_, S> {
 
     async fn export(
         &self,
-        ExportRequest { mut chunk_sender, done, .. }: ExportRequest,
+        ExportRequest { mut chunk_sender, on_done: done, .. }: ExportRequest,
         front: Vec<Vec<u8>>,
         source: Box<dyn RecordSource>,
         wanted: CancelToken,
@@ -204,7 +206,7 @@ impl<S: Storage> JobWorker<'_, S> {
         JobResult::Export
     }
 
-    async fn import(
+    async fn import_snapshot(
         &self,
         header: SnapshotHeader,
         mut chunks: mpsc::Receiver<Vec<u8>>,
@@ -222,8 +224,11 @@ impl<S: Storage> JobWorker<'_, S> {
     }
 
     /// Stores a header-only snapshot, for a state that an on-disk machine has made durable.
-    async fn save_header_only(&self, header: SnapshotHeader) -> Result<StoredSnapshot, Reason> {
-        let header = SnapshotHeader { body_kind: SnapshotBodyKind::StoredByMachine, ..header };
+    async fn save_header_only_snapshot(
+        &self,
+        header: SnapshotHeader,
+    ) -> Result<StoredSnapshot, Reason> {
+        let header = SnapshotHeader { body_kind: SnapshotBodyKind::KeptByOnDiskMachine, ..header };
         let (writer, bytes) = self.begin_snapshot(&header).await?;
         writer.commit().await?;
         Ok(StoredSnapshot { header, bytes })
@@ -238,23 +243,24 @@ impl<S: Storage> JobWorker<'_, S> {
     }
 }
 
-/// Whether the machine must be restored from the snapshot. `stored` is an on-disk machine's command count.
+/// Whether to load the snapshot into the state machine. If that machine keeps its own state on disk, `stored` is the
+/// number of commands that it has already applied.
 fn needs_restore(header: &SnapshotHeader, stored: Option<u64>) -> Result<bool, Reason> {
-    let is_in_machine = header.body_kind == SnapshotBodyKind::StoredByMachine;
+    let is_in_machine = header.body_kind == SnapshotBodyKind::KeptByOnDiskMachine;
     let has_records = !is_in_machine && header.cut.index > Index::ZERO;
     match stored {
         None if is_in_machine => Err(Reason::Machine(
             "the group's state is in a machine on disk: use start_on_disk".to_owned(),
         )),
         None => Ok(true),
-        // A snapshot that was imported, or taken by an in-memory state machine, holds the state itself. Restore it,
-        // even if that was already done before a crash.
-        Some(count) if has_records && [0, header.commands].contains(&count) => Ok(true),
-        Some(count) if !has_records && count >= header.commands => Ok(false),
+        // The snapshot contains the full state, as it was imported or taken by an in-memory state machine. So load it
+        // into the on-disk machine, even if that was already done once before a crash.
+        Some(count) if has_records && [0, header.command_count].contains(&count) => Ok(true),
+        Some(count) if !has_records && count >= header.command_count => Ok(false),
         Some(count) => Err(Reason::Machine(format!(
             "it has applied {count} commands, but this host's log goes on after {}. Open the right data, or empty both \
              the machine and the host's copy of the group, and the other members restore them",
-            header.commands
+            header.command_count
         ))),
     }
 }

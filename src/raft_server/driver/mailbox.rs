@@ -1,4 +1,4 @@
-//! Passes requests to the host's future and responses back, within one thread.
+//! A single-threaded channel that carries API requests to the host's event loop, and responses back.
 
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use crate::api::config::COMMAND_BYTES_MAX;
 use crate::api::error::{Error, Reason};
 use crate::protocol::calls::{Callback, Request, RequestBatch};
-use crate::protocol::output::{OutputSender, OutputSlot};
+use crate::protocol::output::{CommandOutputSink, OutputSender};
 
 #[derive(Default)]
 pub(super) struct Mailbox {
@@ -88,13 +88,13 @@ impl<T> ReplyCell<T> {
     }
 }
 
-impl<T: 'static> OutputSlot for ReplyCell<T> {
+impl<T: 'static> CommandOutputSink for ReplyCell<T> {
     fn fill(&self, output: Result<&mut dyn Any, Error>) {
         self.set(output.map(take_output));
     }
 }
 
-impl<F: FnOnce(Result<&mut dyn Any, Error>)> OutputSlot for Cell<Option<F>> {
+impl<F: FnOnce(Result<&mut dyn Any, Error>)> CommandOutputSink for Cell<Option<F>> {
     fn fill(&self, output: Result<&mut dyn Any, Error>) {
         self.take().expect("a slot is filled once")(output);
     }

@@ -1,4 +1,4 @@
-//! Adapts a state machine that stores its own state to the protocol.
+//! Lets the replication protocol drive a state machine that keeps its own state on disk.
 //!
 //! The machine is never behind the host's stored snapshot header, because it syncs, or loads a snapshot, before that
 //! header is written. It may be ahead of the header and even of the log. The replica replays its log from the header
@@ -9,7 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use super::shared_machine::SharedMachine;
+use super::shared_machine::SharedStateMachine;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk, RecordReader, RecordWriter, SnapshotId};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::{BoxError, MemberChange, Position};
@@ -19,34 +19,35 @@ use crate::protocol::output::OutputSender;
 
 type MachineFuture<T> = Pin<Box<dyn Future<Output = Result<T, BoxError>>>>;
 
-impl<D: DiskStateMachine> SharedMachine<OnDisk<D>> {
+impl<D: DiskStateMachine> SharedStateMachine<OnDisk<D>> {
     pub(crate) fn from_disk_machine(opened: Result<D, BoxError>) -> Result<Self, Reason> {
         let machine = opened.map_err(fatal_error)?;
         let applied_count = Cell::new(machine.applied().map_err(fatal_error)?);
         let state = Rc::new(RefCell::new(OnDisk(machine)));
-        let is_dirty = Cell::new(false);
-        let adapter = Rc::new(DiskAdapter { state: state.clone(), applied_count, is_dirty });
+        let has_uncommitted_changes = Cell::new(false);
+        let adapter =
+            Rc::new(DiskAdapter { machine: state.clone(), applied_count, has_uncommitted_changes });
         Ok(Self { state, machine: Rc::new(adapter) })
     }
 }
 
 struct DiskAdapter<D> {
-    state: Rc<RefCell<OnDisk<D>>>,
+    machine: Rc<RefCell<OnDisk<D>>>,
     /// The number of commands applied to the state.
     applied_count: Cell<u64>,
     /// Whether the state has changed since its last commit.
-    is_dirty: Cell<bool>,
+    has_uncommitted_changes: Cell<bool>,
 }
 
 /// A snapshot source that yields no records, and only waits until the on-disk state machine has synced.
-struct SyncOnlySource(MachineFuture<()>);
+struct SyncOnlySnapshotSource(MachineFuture<()>);
 
 /// An on-disk state machine's snapshot that is being read or written through `T`.
 struct OpenSnapshot<D, T> {
-    adapter: Rc<DiskAdapter<D>>,
+    machine_adapter: Rc<DiskAdapter<D>>,
     id: SnapshotId,
     /// The pending future that opens the snapshot's reader or writer, `stream`.
-    pending_open: Option<MachineFuture<T>>,
+    opening_future: Option<MachineFuture<T>>,
     stream: Option<T>,
 }
 
@@ -69,9 +70,9 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
         }
         let previous = self.applied_count.replace(position.index);
         assert_eq!(position.index, previous + 1, "a command is left out");
-        self.is_dirty.set(true);
+        self.has_uncommitted_changes.set(true);
         let mut output =
-            self.state.borrow_mut().0.apply(command, position).map(Some).map_err(fatal_error);
+            self.machine.borrow_mut().0.apply(command, position).map(Some).map_err(fatal_error);
         match (done, &mut output) {
             (Some(done), Ok(output)) => done.send(Ok(output)),
             (Some(done), Err(reason)) => done.send(Err(Error::Unknown(reason.clone()))),
@@ -81,42 +82,42 @@ impl<D: DiskStateMachine> Machine for Rc<DiskAdapter<D>> {
     }
 
     fn check_members(&self, change: &MemberChange) -> Result<(), BoxError> {
-        self.state.borrow().check_members(change)
+        self.machine.borrow().check_members(change)
     }
 
     fn members_changed(&self, change: &MemberChange, commands: u64) -> Result<(), Reason> {
         if commands < self.applied_count.get() {
             return Ok(());
         }
-        self.is_dirty.set(true);
-        self.state.borrow_mut().0.members_changed(change).map_err(fatal_error)
+        self.has_uncommitted_changes.set(true);
+        self.machine.borrow_mut().0.members_changed(change).map_err(fatal_error)
     }
 
     fn commit(&self) -> Result<(), Reason> {
-        if !self.is_dirty.take() {
+        if !self.has_uncommitted_changes.take() {
             return Ok(());
         }
-        self.state.borrow_mut().0.commit(self.applied_count.get()).map_err(fatal_error)
+        self.machine.borrow_mut().0.commit(self.applied_count.get()).map_err(fatal_error)
     }
 
     fn checkpoint(&self) -> Box<dyn RecordSource> {
-        Box::new(SyncOnlySource(Box::pin(self.state.borrow_mut().0.sync())))
+        Box::new(SyncOnlySnapshotSource(Box::pin(self.machine.borrow_mut().0.sync())))
     }
 
     fn snapshot(&self, id: SnapshotId) -> Box<dyn RecordSource> {
-        let opening: MachineFuture<_> = Box::pin(self.state.borrow_mut().0.take_snapshot(id));
-        let adapter = self.clone();
-        Box::new(OpenSnapshot { adapter, id, pending_open: Some(opening), stream: None })
+        let opening: MachineFuture<_> = Box::pin(self.machine.borrow_mut().0.take_snapshot(id));
+        let machine_adapter = self.clone();
+        Box::new(OpenSnapshot { machine_adapter, id, opening_future: Some(opening), stream: None })
     }
 
     fn begin_restore(&self, id: SnapshotId) -> Box<dyn RecordSink> {
-        let opening: MachineFuture<_> = Box::pin(self.state.borrow_mut().0.receive_snapshot(id));
-        let adapter = self.clone();
-        Box::new(OpenSnapshot { adapter, id, pending_open: Some(opening), stream: None })
+        let opening: MachineFuture<_> = Box::pin(self.machine.borrow_mut().0.receive_snapshot(id));
+        let machine_adapter = self.clone();
+        Box::new(OpenSnapshot { machine_adapter, id, opening_future: Some(opening), stream: None })
     }
 }
 
-impl RecordSource for SyncOnlySource {
+impl RecordSource for SyncOnlySnapshotSource {
     fn read(&mut self) -> MaybeAsync<'_, Option<Vec<u8>>> {
         MaybeAsync::Pending(Box::pin(async {
             self.0.as_mut().await.map(|()| None).map_err(fatal_error)
@@ -130,20 +131,20 @@ impl RecordSource for SyncOnlySource {
 
 impl<D: DiskStateMachine, T> OpenSnapshot<D, T> {
     async fn open(&mut self) -> Result<&mut T, Reason> {
-        if let Some(opening) = self.pending_open.take() {
+        if let Some(opening) = self.opening_future.take() {
             self.stream = Some(opening.await.map_err(transient_error("begin"))?);
         }
         Ok(self.stream.as_mut().expect("a snapshot is not used after its end"))
     }
 
-    async fn free(&mut self) -> Result<(), Reason> {
-        // Wait until the snapshot has opened. Otherwise another thread could create its files after it was dropped.
-        if let Some(opening) = self.pending_open.take() {
+    async fn close_and_drop_snapshot(&mut self) -> Result<(), Reason> {
+        // Let a pending open finish first, or its thread could create the snapshot's files after they were deleted.
+        if let Some(opening) = self.opening_future.take() {
             drop(opening.await);
         }
         self.stream = None;
         let dropping: MachineFuture<_> =
-            Box::pin(self.adapter.state.borrow_mut().0.drop_snapshot(self.id));
+            Box::pin(self.machine_adapter.machine.borrow_mut().0.drop_snapshot(self.id));
         dropping.await.map_err(transient_error("drop"))
     }
 }
@@ -156,7 +157,7 @@ impl<D: DiskStateMachine> RecordSource for OpenSnapshot<D, D::Reader> {
     }
 
     fn close(&mut self) -> MaybeAsync<'_, ()> {
-        MaybeAsync::Pending(Box::pin(self.free()))
+        MaybeAsync::Pending(Box::pin(self.close_and_drop_snapshot()))
     }
 }
 
@@ -170,17 +171,18 @@ impl<D: DiskStateMachine> RecordSink for OpenSnapshot<D, D::Writer> {
     fn finish(&mut self, commands: u64) -> MaybeAsync<'_, ()> {
         MaybeAsync::Pending(Box::pin(async move {
             self.open().await?;
-            let (writer, state) = (self.stream.take().expect("it is open"), &self.adapter.state);
+            let (writer, state) =
+                (self.stream.take().expect("it is open"), &self.machine_adapter.machine);
             let loading: MachineFuture<_> =
                 Box::pin(state.borrow_mut().0.load_snapshot(self.id, writer, commands));
             state.replace(OnDisk(loading.await.map_err(fatal_error)?));
-            self.adapter.applied_count.set(commands);
+            self.machine_adapter.applied_count.set(commands);
             Ok(())
         }))
     }
 
     fn close(&mut self) -> MaybeAsync<'_, ()> {
-        MaybeAsync::Pending(Box::pin(self.free()))
+        MaybeAsync::Pending(Box::pin(self.close_and_drop_snapshot()))
     }
 
     fn install(self: Box<Self>) {}

@@ -19,9 +19,9 @@ const CALLS_PER_TURN_MAX: usize = 1 << 14;
 /// A closure from another thread. It receives the host, or the reason why the host has stopped.
 type RemoteCall<H> = Box<dyn FnOnce(Result<&H, Reason>) + Send>;
 
-/// The sending end of a [`CallReceiver`], for a host of type `H`.
+/// The sending end of a [`RemoteCallReceiver`], for a host of type `H`.
 #[derive(Clone)]
-pub(super) struct CallSender<H> {
+pub(super) struct RemoteCallSender<H> {
     calls: mpsc::UnboundedSender<RemoteCall<H>>,
     stop_reason: Arc<OnceLock<Reason>>,
 }
@@ -53,8 +53,8 @@ impl<T> Future for Pending<T> {
     }
 }
 
-impl<H> CallSender<H> {
-    pub(super) fn run_on_host<T: Send + 'static>(
+impl<H> RemoteCallSender<H> {
+    pub(super) fn run_on_host_thread<T: Send + 'static>(
         &self,
         call: impl FnOnce(Result<&H, Reason>, Callback<T>) + Send + 'static,
     ) -> Pending<T> {
@@ -69,15 +69,15 @@ impl<H> CallSender<H> {
 }
 
 /// Receives the calls that handles on other threads send to the host.
-pub(super) struct CallReceiver<H> {
+pub(super) struct RemoteCallReceiver<H> {
     calls: mpsc::UnboundedReceiver<RemoteCall<H>>,
     stop_reason: Arc<OnceLock<Reason>>,
 }
 
-impl<H> CallReceiver<H> {
-    pub(super) fn new() -> (CallSender<H>, Self) {
+impl<H> RemoteCallReceiver<H> {
+    pub(super) fn new() -> (RemoteCallSender<H>, Self) {
         let ((sender, calls), stop_reason) = (mpsc::unbounded(), Arc::default());
-        let sender = CallSender { calls: sender, stop_reason: Arc::clone(&stop_reason) };
+        let sender = RemoteCallSender { calls: sender, stop_reason: Arc::clone(&stop_reason) };
         (sender, Self { calls, stop_reason })
     }
 

@@ -15,7 +15,7 @@ use crate::api::machine::Replicated;
 use crate::api::members::{Address, Members};
 use crate::api::metrics::Metrics;
 use crate::api::status::Status;
-use crate::protocol::calls::{Call, Callback, Request};
+use crate::protocol::calls::{Callback, GroupRequest, Request};
 use crate::protocol::panics::catch_panic;
 use crate::protocol::roster::MembershipChange;
 
@@ -32,7 +32,7 @@ struct ServerState<M> {
     host: Host,
     group: GroupId,
     /// Distinguishes successive servers of the group on this host.
-    generation: u64,
+    instance_id: u64,
     machine: Rc<RefCell<M>>,
     stop_reason: Rc<OnceCell<Reason>>,
 }
@@ -41,11 +41,11 @@ impl<M: Replicated> Server<M> {
     pub(super) fn new(
         host: &Host,
         group: GroupId,
-        generation: u64,
+        instance_id: u64,
         machine: Rc<RefCell<M>>,
         stop_reason: Rc<OnceCell<Reason>>,
     ) -> Self {
-        Self(Rc::new(ServerState { host: host.clone(), group, generation, machine, stop_reason }))
+        Self(Rc::new(ServerState { host: host.clone(), group, instance_id, machine, stop_reason }))
     }
 
     /// The group's ID.
@@ -58,8 +58,8 @@ impl<M: Replicated> Server<M> {
         &self.0.host
     }
 
-    pub(super) fn generation(&self) -> u64 {
-        self.0.generation
+    pub(super) fn instance_id(&self) -> u64 {
+        self.0.instance_id
     }
 
     /// Replicates a command, and returns its output once a majority has stored it and this member has applied it.
@@ -71,7 +71,7 @@ impl<M: Replicated> Server<M> {
         command: C,
     ) -> impl Future<Output = Result<M::Output, Error>> + use<M, C> {
         let (done, answer) = output_channel();
-        self.call_with_command(&command.into(), |at| Call::Submit(at, done));
+        self.call_with_command(&command.into(), |at| GroupRequest::Submit(at, done));
         answer
     }
 
@@ -84,7 +84,9 @@ impl<M: Replicated> Server<M> {
         &self,
         command: C,
     ) -> impl Future<Output = Result<(), Error>> + use<M, C> {
-        start_call(|done| self.call_with_command(&command.into(), |at| Call::Enqueue(at, done)))
+        start_call(|done| {
+            self.call_with_command(&command.into(), |at| GroupRequest::Enqueue(at, done));
+        })
     }
 
     /// Reads linearizably: `query` sees every command that was answered, on any member, before this call. Nothing is
@@ -105,7 +107,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// As for [`read`](Self::read).
     pub fn read_barrier(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(Call::ReadBarrier(done)))
+        start_call(|done| self.call(GroupRequest::ReadBarrier(done)))
     }
 
     /// Reads this member's state as it is, without contacting other members. It may lack commands that were answered.
@@ -122,7 +124,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the server stops first, or is no member.
     pub fn ready(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(Call::AwaitReady(done)))
+        start_call(|done| self.call(GroupRequest::AwaitReady(done)))
     }
 
     /// Replaces the members, any number at once, by joint consensus. New voters first catch up as learners. When the
@@ -153,7 +155,7 @@ impl<M: Replicated> Server<M> {
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
         start_call(|done| {
             let change = MembershipChange::SetMembers(members).into();
-            self.call(Call::Reconfigure(change, Some(Box::new(expected)), done));
+            self.call(GroupRequest::Reconfigure(change, Some(Box::new(expected)), done));
         })
     }
 
@@ -189,8 +191,8 @@ impl<M: Replicated> Server<M> {
         self.request_change(MembershipChange::Remove(node))
     }
 
-    /// Makes a voter the leader, of the first lane if there are several. It stays the preferred leader, and takes over
-    /// again after a failure once it is back.
+    /// Makes a voter the leader; in a group with several Raft logs (lanes), of the first one. It stays the preferred
+    /// leader, and takes over again after a failure once it is back.
     ///
     /// # Errors
     /// If it is no voter, does not answer, or does not take over in time.
@@ -219,7 +221,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the storage fails. The server then keeps its previous snapshot.
     pub fn snapshot(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(Call::TakeSnapshot(done)))
+        start_call(|done| self.call(GroupRequest::TakeSnapshot(done)))
     }
 
     /// Returns this member's local view of the group.
@@ -227,7 +229,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the server has stopped.
     pub fn status(&self) -> impl Future<Output = Result<Status, Error>> + use<M> {
-        start_call(|done| self.call(Call::Status(done)))
+        start_call(|done| self.call(GroupRequest::Status(done)))
     }
 
     /// Returns this member's local metrics.
@@ -235,13 +237,13 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If the server has stopped.
     pub fn metrics(&self) -> impl Future<Output = Result<Metrics, Error>> + use<M> {
-        start_call(|done| self.call(Call::Metrics(done)))
+        start_call(|done| self.call(GroupRequest::Metrics(done)))
     }
 
     /// Subscribes to changes of the leaders, the members and this server's phase.
     pub fn events(&self) -> Events {
         let (sender, events) = Events::new();
-        self.call(Call::Subscribe(sender));
+        self.call(GroupRequest::Subscribe(sender));
         events
     }
 
@@ -251,7 +253,7 @@ impl<M: Replicated> Server<M> {
     /// # Errors
     /// If a failure has stopped it already.
     pub fn stop(&self) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(Call::Stop(done)))
+        start_call(|done| self.call(GroupRequest::Stop(done)))
     }
 
     /// Waits until the server has stopped.
@@ -266,7 +268,7 @@ impl<M: Replicated> Server<M> {
         &self,
         change: MembershipChange,
     ) -> impl Future<Output = Result<(), Error>> + use<M> {
-        start_call(|done| self.call(Call::Reconfigure(change.into(), None, done)))
+        start_call(|done| self.call(GroupRequest::Reconfigure(change.into(), None, done)))
     }
 
     pub(super) fn query<R>(&self, query: impl FnOnce(&M) -> R) -> Result<R, Error> {
@@ -274,19 +276,19 @@ impl<M: Replicated> Server<M> {
     }
 
     pub(super) fn on_stop(&self, done: Callback<()>) {
-        self.call(Call::AwaitStop(done));
+        self.call(GroupRequest::AwaitStop(done));
     }
 
     pub(super) fn call_with_command(
         &self,
         command: &[u8],
-        make: impl FnOnce(Range<usize>) -> Call,
+        make: impl FnOnce(Range<usize>) -> GroupRequest,
     ) {
         let command = if self.0.stop_reason.get().is_none() { command } else { &[] };
         self.call(make(self.0.host.mailbox().buffer_command(command)));
     }
 
-    pub(super) fn call(&self, call: Call) {
+    pub(super) fn call(&self, call: GroupRequest) {
         match self.0.stop_reason.get() {
             Some(reason) => call.fail(Error::Rejected(reason.clone())),
             None => self.0.host.mailbox().push(Request::ForGroup(self.0.group, call)),

@@ -1,4 +1,4 @@
-//! Shares a state machine between its server and the protocol, and adapts in-memory machines to the protocol.
+//! Lets the public `Server` and the replication protocol share one state machine. Also adapts in-memory machines.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,29 +9,32 @@ use crate::api::machine::{BoxError, MemberChange, Position, StateMachine};
 use crate::protocol::machine::{Machine, MaybeAsync, RecordSink, RecordSource};
 use crate::protocol::output::OutputSender;
 
-pub(crate) struct SharedMachine<M> {
+pub(crate) struct SharedStateMachine<M> {
     /// The user's state machine, which queries read between event-loop turns.
     pub state: Rc<RefCell<M>>,
     /// The type-erased state machine that the protocol calls.
     pub machine: Rc<dyn Machine>,
 }
 
-impl<M: StateMachine> SharedMachine<M> {
+impl<M: StateMachine> SharedStateMachine<M> {
     pub(crate) fn from_memory_machine(make_empty: impl Fn() -> M + 'static) -> Self {
         let state = Rc::new(RefCell::new(make_empty()));
-        Self { machine: Rc::new(MemoryAdapter { state: state.clone(), make_empty }), state }
+        let state_machine = state.clone();
+        let machine =
+            Rc::new(MemoryAdapter { machine: state_machine, create_empty_machine: make_empty });
+        Self { state, machine }
     }
 }
 
 struct MemoryAdapter<M, F> {
-    state: Rc<RefCell<M>>,
-    make_empty: F,
+    machine: Rc<RefCell<M>>,
+    create_empty_machine: F,
 }
 
 /// A new state machine that is being restored from a snapshot, to replace the current one.
 struct RestoreSink<M> {
     new: M,
-    state: Rc<RefCell<M>>,
+    machine: Rc<RefCell<M>>,
 }
 
 impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
@@ -45,7 +48,7 @@ impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
         position: Position,
         done: Option<OutputSender>,
     ) -> Result<(), Reason> {
-        let output = self.state.borrow_mut().apply(command, position);
+        let output = self.machine.borrow_mut().apply(command, position);
         if let Some(done) = done {
             done.send(Ok(&mut Some(output)));
         }
@@ -53,11 +56,11 @@ impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
     }
 
     fn check_members(&self, change: &MemberChange) -> Result<(), BoxError> {
-        self.state.borrow().check_members(change)
+        self.machine.borrow().check_members(change)
     }
 
     fn members_changed(&self, change: &MemberChange, _: u64) -> Result<(), Reason> {
-        self.state.borrow_mut().members_changed(change);
+        self.machine.borrow_mut().members_changed(change);
         Ok(())
     }
 
@@ -66,7 +69,7 @@ impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
     }
 
     fn checkpoint(&self) -> Box<dyn RecordSource> {
-        Box::new(self.state.borrow().snapshot())
+        Box::new(self.machine.borrow().snapshot())
     }
 
     fn snapshot(&self, _: SnapshotId) -> Box<dyn RecordSource> {
@@ -74,7 +77,8 @@ impl<M: StateMachine, F: Fn() -> M> Machine for MemoryAdapter<M, F> {
     }
 
     fn begin_restore(&self, _: SnapshotId) -> Box<dyn RecordSink> {
-        Box::new(RestoreSink { new: (self.make_empty)(), state: self.state.clone() })
+        let new = (self.create_empty_machine)();
+        Box::new(RestoreSink { new, machine: self.machine.clone() })
     }
 }
 
@@ -93,6 +97,6 @@ impl<M: StateMachine> RecordSink for RestoreSink<M> {
     }
 
     fn install(self: Box<Self>) {
-        self.state.replace(self.new);
+        self.machine.replace(self.new);
     }
 }

@@ -4,15 +4,15 @@ use std::rc::Rc;
 
 use sunstar_base::GroupId;
 
-use super::host::{Host, ServerEntry};
+use super::host::{Host, RegisteredServer};
 use super::mailbox::start_call;
 use super::server::Server;
-use super::shared_machine::SharedMachine;
+use super::shared_machine::SharedStateMachine;
 use crate::api::config::GroupConfig;
 use crate::api::disk_machine::{DiskStateMachine, OnDisk};
 use crate::api::error::{Error, Reason};
 use crate::api::machine::{Replicated, StateMachine};
-use crate::protocol::calls::{Callback, Request, StartRequest};
+use crate::protocol::calls::{Callback, Request, StartServerRequest};
 
 impl Host {
     /// Starts this host's server of a group. `make_empty` makes a state machine without contents, now and for each
@@ -28,7 +28,8 @@ impl Host {
         config: GroupConfig,
         make_empty: F,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M, F> {
-        self.start_with_machine(config, Ok(SharedMachine::from_memory_machine(make_empty)))
+        let machine = SharedStateMachine::from_memory_machine(make_empty);
+        self.start_with_machine(config, Ok(machine))
     }
 
     /// As [`start`](Self::start), for a machine that stores its own state.
@@ -41,13 +42,13 @@ impl Host {
         config: GroupConfig,
         machine: D,
     ) -> impl Future<Output = Result<Server<OnDisk<D>>, Error>> + use<D> {
-        self.start_with_machine(config, SharedMachine::from_disk_machine(Ok(machine)))
+        self.start_with_machine(config, SharedStateMachine::from_disk_machine(Ok(machine)))
     }
 
     pub(crate) fn start_with_machine<M: Replicated>(
         &self,
         config: GroupConfig,
-        hosted: Result<SharedMachine<M>, Reason>,
+        hosted: Result<SharedStateMachine<M>, Reason>,
     ) -> impl Future<Output = Result<Server<M>, Error>> + use<M> {
         start_call(|done| self.request_start(config, hosted, done))
     }
@@ -55,21 +56,20 @@ impl Host {
     pub(super) fn request_start<M: Replicated>(
         &self,
         config: GroupConfig,
-        hosted: Result<SharedMachine<M>, Reason>,
+        hosted: Result<SharedStateMachine<M>, Reason>,
         done: Callback<Server<M>>,
     ) {
-        let SharedMachine { state, machine } =
+        let SharedStateMachine { state, machine } =
             match config.check().map_err(Reason::Config).and(hosted) {
                 Ok(hosted) => hosted,
                 Err(reason) => return done(Err(Error::Rejected(reason))),
             };
         let (host, group, ended) = (self.clone(), config.group, Rc::default());
-        let start = Box::new(StartRequest { config, machine, stop_reason: Rc::clone(&ended) });
+        let start =
+            Box::new(StartServerRequest { config, machine, stop_reason: Rc::clone(&ended) });
         let started = move |result: Result<(), Error>| {
             done(result.map(|()| {
-                host.register_server(group, |number| {
-                    Server::new(&host, group, number, state, ended)
-                })
+                host.register_server(group, |id| Server::new(&host, group, id, state, ended))
             }));
         };
         self.mailbox().push(Request::Start(start, Box::new(started)));
@@ -80,16 +80,17 @@ impl Host {
         group: GroupId,
         make: impl FnOnce(u64) -> Server<M>,
     ) -> Server<M> {
-        let generation = self.0.servers.borrow().get(&group).map_or(0, |last| last.generation + 1);
-        let server = make(generation);
-        let entry = ServerEntry { generation, server: Ok(Box::new(server.clone())) };
-        self.0.servers.borrow_mut().insert(group, entry);
+        let last_id = self.0.servers_by_group.borrow().get(&group).map(|it| it.instance_id);
+        let instance_id = last_id.map_or(0, |id| id + 1);
+        let server = make(instance_id);
+        let entry = RegisteredServer { instance_id, server: Ok(Box::new(server.clone())) };
+        self.0.servers_by_group.borrow_mut().insert(group, entry);
         let host = self.clone();
         // Unregister the server when it stops, so that its state is freed even if handles to it remain.
         server.on_stop(Box::new(move |result| {
             let reason = result.map_or_else(|error| error.reason().clone(), |()| Reason::Stopped);
-            let ended = ServerEntry { generation, server: Err(reason) };
-            let _freed_after_the_borrow = host.0.servers.borrow_mut().insert(group, ended);
+            let ended = RegisteredServer { instance_id, server: Err(reason) };
+            let _freed_after_the_borrow = host.0.servers_by_group.borrow_mut().insert(group, ended);
         }));
         server
     }
@@ -99,8 +100,8 @@ impl Host {
         group: GroupId,
         number: u64,
     ) -> Result<Server<M>, Reason> {
-        let servers = self.0.servers.borrow();
-        let registered = servers.get(&group).filter(|it| it.generation == number);
+        let servers = self.0.servers_by_group.borrow();
+        let registered = servers.get(&group).filter(|it| it.instance_id == number);
         let server = registered.ok_or(Reason::Stopped)?.server.as_ref().map_err(Reason::clone)?;
         Ok(server.downcast_ref::<Server<M>>().expect("a handle has its server's type").clone())
     }

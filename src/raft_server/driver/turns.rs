@@ -13,12 +13,12 @@ use sunstar_base::{GroupId, Time};
 use super::host::Host;
 use super::jobs::JobWorker;
 use super::records::JobPacer;
-use super::remote_calls::CallReceiver;
+use super::remote_calls::RemoteCallReceiver;
 use crate::api::config::HostConfig;
 use crate::api::error::{Error, Reason};
 use crate::parts::{Clock, FailureDetector, Parts, Storage, StorageError, Transport};
 use crate::protocol::Protocol;
-use crate::protocol::calls::{RequestBatch, stop_result};
+use crate::protocol::calls::{RequestBatch, stop_reason_to_result};
 use crate::protocol::deadline::NEVER;
 use crate::protocol::jobs::{Job, JobResult};
 use crate::protocol::panics::panic_reason;
@@ -29,7 +29,7 @@ const DISK_JOBS_MAX: usize = 8;
 const EVENTS_PER_TURN_MAX: usize = 256;
 
 /// The heartbeat interval divided by this number is a snapshot job's time slice per event-loop turn.
-const SLICES_PER_HEARTBEAT: u32 = 40;
+const TIME_SLICES_PER_HEARTBEAT: u32 = 40;
 
 type Task<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -44,7 +44,7 @@ impl Host {
         parts: Parts<S, T, D, C>,
     ) -> Result<(Self, impl Future<Output = Result<(), Error>> + 'static), Error> {
         config.check()?;
-        let (remote, remote_calls) = CallReceiver::new();
+        let (remote, remote_calls) = RemoteCallReceiver::new();
         let host = Self::with_call_sender(config.node, remote);
         let guard = MailboxCloseGuard { host: host.clone(), remote_calls };
         Ok((host, run_event_loop(config, parts, guard)))
@@ -54,7 +54,7 @@ impl Host {
 /// Closes a host's mailboxes however its future ends, so that no caller waits for ever.
 struct MailboxCloseGuard {
     host: Host,
-    remote_calls: CallReceiver<Host>,
+    remote_calls: RemoteCallReceiver<Host>,
 }
 
 impl MailboxCloseGuard {
@@ -78,9 +78,9 @@ async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     let Parts { storage, mut transport, detector, clock } = parts;
     let node = config.node;
     let clock = Rc::new(clock);
-    let stopwatch = Box::new(stopwatch(clock.clone()));
+    let stopwatch = Box::new(cached_clock_reader(clock.clone()));
     let now = || clock.now();
-    let pacer = JobPacer::new(&now, (config.heartbeat_interval / SLICES_PER_HEARTBEAT).into());
+    let pacer = JobPacer::new(&now, (config.heartbeat_interval / TIME_SLICES_PER_HEARTBEAT).into());
     let mut protocol =
         Protocol::new(config, Box::new(detector), clock.seed(), stopwatch, T::check_address);
     let mut turns = EventLoop {
@@ -113,13 +113,13 @@ async fn run_event_loop<S: Storage, T: Transport, D: FailureDetector, C: Clock>(
     }
     guard.close(&reason);
     for done in protocol.abort(&reason) {
-        done(stop_result(&reason));
+        done(stop_reason_to_result(&reason));
     }
-    stop_result(&reason)
+    stop_reason_to_result(&reason)
 }
 
 /// Returns a cheap clock function, which rereads the precise time only when the coarse clock has advanced.
-fn stopwatch(clock: Rc<impl Clock>) -> impl Fn() -> Time {
+fn cached_clock_reader(clock: Rc<impl Clock>) -> impl Fn() -> Time {
     let last = Cell::new((clock.coarse(), clock.now()));
     move || {
         let coarse = clock.coarse();
@@ -162,11 +162,11 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         mailbox.suppress_wakeups();
         let mut has_more = guard.remote_calls.serve(context, &guard.host);
         mailbox.take_requests(context.waker(), &mut self.requests);
-        // Read the clock after taking the requests, because lease reads are validated against this time.
+        // Read the clock after taking the requests. An earlier time could let a read pass under an expired lease.
         protocol.begin_turn(self.clock.now(), self.clock.wall());
         self.poll_storage(context, protocol)?;
         if self.pacer.has_yielded.get() {
-            // Reset the event-loop turn's start time, so that time spent on jobs does not reduce the time for commands.
+            // Background jobs have used up time. Restart this loop iteration's clock, so that commands get their full time.
             protocol.begin_turn(self.clock.now(), self.clock.wall());
         }
         has_more |= self.poll_transport(context, protocol);
@@ -191,9 +191,8 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
         protocol: &mut Protocol,
     ) -> Result<bool, StorageError> {
         let mut has_completed = false;
-        if let Some(Poll::Ready(result)) =
-            self.pending_write.as_mut().map(|it| it.as_mut().poll(context))
-        {
+        let polled = self.pending_write.as_mut().map(|it| it.as_mut().poll(context));
+        if let Some(Poll::Ready(result)) = polled {
             self.pending_write = None;
             result?;
             protocol.write_completed();
@@ -213,7 +212,8 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
     fn poll_transport(&mut self, context: &mut Context<'_>, protocol: &mut Protocol) -> bool {
         for _ in 0..EVENTS_PER_TURN_MAX {
             let Poll::Ready(arrival) = self.transport.poll_receive(context) else { return false };
-            // Reread the clock for each frame, because a follower's lease promise must not start before the frame arrived.
+            // Reread the clock for each frame. With a stale time, a follower's promise not to vote, on which the
+            // leader's lease relies, would start before the frame arrived and so end too early.
             protocol.begin_turn(self.clock.now(), self.clock.wall());
             protocol.handle_arrival(arrival);
         }
@@ -223,27 +223,26 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
     /// Starts the next log write and queued jobs. Returns whether any started, since they need a first poll.
     fn start_write_and_jobs(&mut self, protocol: &mut Protocol) -> bool {
         let (storage, pacer, running) = (self.storage, self.pacer, self.jobs.len());
-        let records = protocol.take_records();
+        let records = protocol.take_log_records();
         let has_records = records.is_some();
         if let Some(records) = records {
             self.pending_write = Some(Box::pin(storage.write(records)));
         }
-        let begin = |(group, job), is_disk_job| RunningJob {
-            group,
-            is_disk_job,
-            task: Box::pin(JobWorker { storage, pacer, group }.run_job(job)),
+        let begin = |(group, job), is_disk_job| {
+            let task = Box::pin(JobWorker { storage, pacer, group }.run_job(job));
+            RunningJob { group, is_disk_job, task }
         };
         for job in protocol.take_jobs() {
             match job.1 {
                 Job::SendSnapshot(..)
                 | Job::ReceiveSnapshot(..)
                 | Job::Export(..)
-                | Job::Import(..) => self.jobs.push(begin(job, false)),
+                | Job::ImportSnapshot(..) => self.jobs.push(begin(job, false)),
                 Job::LoadGroup(..)
                 | Job::SaveSnapshot(..)
                 | Job::RemoveSnapshot
-                | Job::Spill(..)
-                | Job::ReadSpill(..) => self.waiting_jobs.push_back(job),
+                | Job::SpillEntries(..)
+                | Job::ReadSpilledEntries(..) => self.waiting_jobs.push_back(job),
             }
         }
         let free = DISK_JOBS_MAX - self.jobs.iter().filter(|job| job.is_disk_job).count();
@@ -253,7 +252,7 @@ impl<S: Storage, T: Transport, C: Clock> EventLoop<'_, S, T, C> {
     }
 
     fn poll_timer(&mut self, context: &mut Context<'_>, deadline: Time) {
-        // Drop the old timer if it has expired, since it caused this poll. If the new one expires at once, wake the task.
+        // Drop the timer if it has fired or the deadline is now earlier. If the new timer is already due, poll again.
         self.timer.take_if(|(at, timer)| deadline < *at || timer.as_mut().poll(context).is_ready());
         if self.timer.is_none() && deadline != NEVER {
             let mut timer: Task<'_, ()> = Box::pin(self.clock.sleep_until(deadline));

@@ -10,14 +10,14 @@ use rustix::rand::{GetRandomFlags, getrandom};
 use rustix::time::{ClockId, clock_gettime};
 use sunstar_base::{Micros, Time, WallTime};
 
-use super::runtime::watch_executor;
+use super::runtime::executor_stall_watchdog;
 use super::timers::{Sleep, sleep};
 use crate::parts::Clock;
 
 /// How long a host may work before its executor must poll I/O.
 const TIME_SLICE: Micros = Micros::from_millis(1);
-/// The minimum polls of the host's future per time slice. Otherwise a mostly idle host would yield at each.
-const POLLS_PER_SLICE_MIN: u32 = 16;
+/// The host's future yields only after this many polls. By time alone, a mostly idle host would yield at every poll.
+const POLLS_PER_TIME_SLICE_MIN: u32 = 16;
 
 thread_local! {
     /// The number of I/O polls observed on this thread's executor.
@@ -62,7 +62,7 @@ impl Clock for SystemClock {
 /// glommio polls I/O when no task is ready, or else every 100 ms. A host and a caller that wake each other are always
 /// ready, so they would starve the sockets and the disk.
 pub(super) async fn run_time_sliced<T>(work: impl Future<Output = T>) -> T {
-    let (mut work, _watchdog) = (pin!(work), watch_executor());
+    let (mut work, _watchdog) = (pin!(work), executor_stall_watchdog());
     let (mut pause, mut polls, mut resumed_at) = (None::<Sleep>, 0, SystemClock.now());
     let mut io_polls = IO_POLLS.get();
     poll_fn(|context| {
@@ -75,7 +75,7 @@ pub(super) async fn run_time_sliced<T>(work: impl Future<Output = T>) -> T {
         }
         let poll = work.as_mut().poll(context);
         polls += 1;
-        if polls >= POLLS_PER_SLICE_MIN && SystemClock.now().since(resumed_at) >= TIME_SLICE {
+        if polls >= POLLS_PER_TIME_SLICE_MIN && SystemClock.now().since(resumed_at) >= TIME_SLICE {
             pause = Some(sleep(Duration::ZERO));
         }
         poll
@@ -83,7 +83,7 @@ pub(super) async fn run_time_sliced<T>(work: impl Future<Output = T>) -> T {
     .await
 }
 
-/// Records that the executor has just polled I/O, so that [`run_time_sliced`] need not pause.
+/// Records that I/O was just polled, so that [`run_time_sliced`] need not pause its task to let that happen.
 pub(super) fn record_io_poll() {
     IO_POLLS.set(IO_POLLS.get() + 1);
 }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn paced_work_that_is_always_ready_does_not_starve_io() {
+    fn an_always_ready_time_sliced_task_does_not_starve_io() {
         let builder =
             LocalExecutorBuilder::default().io_memory(0).preempt_timer(Duration::from_hours(1));
         let Some(executor) = or_stand_aside(builder.make()) else { return };
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn paced_work_is_not_held_back_while_io_is_polled_anyway() {
+    fn a_time_sliced_task_is_not_paused_if_io_was_just_polled() {
         run_test(async {
             let (polls, end) = (Cell::new(0), SystemClock.now() + TIME_SLICE + TIME_SLICE);
             let mut work = pin!(run_time_sliced(poll_fn(|_| {

@@ -1,7 +1,7 @@
-//! The executor of the bundled storage and transport: glommio, or one on `epoll` where glommio cannot start.
+//! The async executor for the built-in storage and transport: glommio, or an `epoll` fallback if it cannot start.
 //!
-//! A thread is on `epoll` only within [`IoBackend::run`]. Everywhere else the parts expect the caller's own glommio
-//! executor.
+//! The fallback is used only inside [`IoBackend::run`]. Elsewhere, the storage and transport must run on the caller's
+//! own glommio executor.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -57,7 +57,7 @@ impl IoBackend {
                 Err(reason) => tracing::warn!("running on epoll: {reason}"),
             }
         }
-        check_descriptors()?;
+        check_free_file_descriptors()?;
         let executor = Rc::new(LocalExecutor::new());
         assert!(!is_on_epoll(), "this thread runs an executor already");
         ON_EPOLL.set(Rc::downgrade(&executor));
@@ -81,7 +81,7 @@ fn make_glommio() -> Result<glommio::LocalExecutor, String> {
 }
 
 /// Checks that three file descriptors are free, because async-io panics if its poller cannot open them.
-fn check_descriptors() -> Result<(), Error> {
+fn check_free_file_descriptors() -> Result<(), Error> {
     let opened: Result<Vec<_>, _> = (0..3).map(|_| epoll::create(CreateFlags::CLOEXEC)).collect();
     opened.map(drop).map_err(|error| {
         os_error(format!(
@@ -95,26 +95,26 @@ pub(super) fn is_on_epoll() -> bool {
 }
 
 /// Returns a watchdog that, until dropped, keeps this thread's executor (possibly the caller's own) from stalling.
-pub(super) fn watch_executor() -> Option<Rc<Watchdog>> {
+pub(super) fn executor_stall_watchdog() -> Option<Rc<Watchdog>> {
     (!is_on_epoll())
         .then(|| Watchdog::for_executor(glommio::executor().id(), |work| spawn(work).detach()))
 }
 
 /// Starts a task on this thread's executor, which may poll it at once.
-pub(super) fn spawn<T: 'static>(work: impl Future<Output = T> + 'static) -> Task<T> {
+pub(super) fn spawn<T: 'static>(work: impl Future<Output = T> + 'static) -> SpawnedTask<T> {
     match ON_EPOLL.with_borrow(Weak::upgrade) {
-        Some(executor) => Task::Epoll(executor.spawn(work)),
-        None => Task::Glommio(glommio::spawn_local(work)),
+        Some(executor) => SpawnedTask::Epoll(executor.spawn(work)),
+        None => SpawnedTask::Glommio(glommio::spawn_local(work)),
     }
 }
 
 /// A running future. Dropping it cancels it.
-pub(super) enum Task<T> {
+pub(super) enum SpawnedTask<T> {
     Glommio(glommio::Task<T>),
     Epoll(async_executor::Task<T>),
 }
 
-impl<T> Task<T> {
+impl<T> SpawnedTask<T> {
     pub(super) fn detach(self) {
         match self {
             Self::Glommio(task) => drop(task.detach()),
@@ -123,7 +123,7 @@ impl<T> Task<T> {
     }
 }
 
-impl<T> Future for Task<T> {
+impl<T> Future for SpawnedTask<T> {
     type Output = T;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {

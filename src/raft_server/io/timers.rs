@@ -15,13 +15,13 @@ use std::time::{Duration, Instant};
 
 use futures_lite::FutureExt;
 
-use super::runtime::{Task, is_on_epoll, spawn};
+use super::runtime::{SpawnedTask, is_on_epoll, spawn};
 
 /// The longest sleep. A much longer one would overflow the clock.
 const SLEEP_MAX: Duration = Duration::from_hours(1);
 /// The most glommio timers set for exact deadlines. Each further timer is set for half the remaining time, which bounds
 /// their number because an hour can be halved only 42 times.
-const EXACT_TIMERS_MAX: usize = 16;
+const EXACT_DEADLINE_TIMERS_MAX: usize = 16;
 
 thread_local! {
     /// The queue of pending sleeps of this thread's latest glommio executor.
@@ -31,35 +31,35 @@ thread_local! {
 /// A running timer. It may be polled any number of times, and dropped at any time.
 pub(super) enum Sleep {
     Glommio(QueuedSleep),
-    Epoll(Task<()>),
+    Epoll(SpawnedTask<()>),
 }
 
 /// A sleep's registration in the timer queue.
 pub(super) struct QueuedSleep {
     queue: Rc<SleepQueue>,
-    key: SleepKey,
+    key: SleepDeadlineKey,
 }
 
 /// A sleep's deadline, and a serial number to break ties.
-type SleepKey = (Instant, u64);
+type SleepDeadlineKey = (Instant, u64);
 
 #[derive(Default)]
 struct SleepQueue {
     /// The ID of the glommio executor that runs this queue's timers.
     executor: usize,
     next_serial: Cell<u64>,
-    sleeps: RefCell<BTreeMap<SleepKey, Waker>>,
-    /// The deadlines of the armed glommio timers. The earliest is already due, or no later than any sleep's deadline.
-    alarms: RefCell<BTreeSet<Instant>>,
+    sleeps: RefCell<BTreeMap<SleepDeadlineKey, Waker>>,
+    /// The deadlines of the armed glommio timers. Invariant: the first of them fires in time for every pending sleep.
+    alarm_deadlines: RefCell<BTreeSet<Instant>>,
 }
 
 /// Completes after `span` or an hour, whichever is less, and never before the executor has polled its I/O.
 pub(super) fn sleep(span: Duration) -> Sleep {
     let span = span.min(SLEEP_MAX);
     if is_on_epoll() {
-        return Sleep::Epoll(spawn(wait_in_reactor(span, async_io::Timer::after)));
+        return Sleep::Epoll(spawn(sleep_and_poll_io(span, async_io::Timer::after)));
     }
-    let queue = SleepQueue::current();
+    let queue = SleepQueue::for_current_executor();
     let key = (now() + span, queue.next_serial.replace(queue.next_serial.get() + 1));
     queue.sleeps.borrow_mut().insert(key, Waker::noop().clone());
     queue.set_alarm();
@@ -89,8 +89,8 @@ impl Drop for QueuedSleep {
 }
 
 impl SleepQueue {
-    fn current() -> Rc<Self> {
-        // Compare executor IDs, because an earlier executor on this thread may have leaked its tasks and their queue.
+    fn for_current_executor() -> Rc<Self> {
+        // Reuse the thread's sleep queue only if it is this executor's. An earlier executor may have leaked its own.
         let executor = glommio::executor().id();
         QUEUE.with_borrow(Weak::upgrade).filter(|it| it.executor == executor).unwrap_or_else(|| {
             let queue = Rc::new(Self { executor, ..Self::default() });
@@ -102,28 +102,28 @@ impl SleepQueue {
     /// Arms a glommio timer for the earliest sleep, unless an armed one fires in time.
     fn set_alarm(self: &Rc<Self>) {
         let Some(&(deadline, _)) = self.sleeps.borrow().keys().next() else { return };
-        let (now, mut alarms) = (now(), self.alarms.borrow_mut());
+        let (now, mut alarms) = (now(), self.alarm_deadlines.borrow_mut());
         let mut span = deadline.saturating_duration_since(now);
         if alarms.first().is_some_and(|&first| first <= now + span) {
             return;
         }
-        if alarms.len() >= EXACT_TIMERS_MAX {
+        if alarms.len() >= EXACT_DEADLINE_TIMERS_MAX {
             span /= 2;
         }
         alarms.insert(now + span);
         drop(alarms);
         let queue = Rc::clone(self);
         let alarm = async move {
-            wait_in_reactor(span, glommio::timer::Timer::new).await;
-            queue.fire_alarm(now + span);
+            sleep_and_poll_io(span, glommio::timer::Timer::new).await;
+            queue.wake_due_sleeps(now + span);
         };
         spawn(alarm).detach();
     }
 
     /// Wakes the sleeps due by `alarm`, the expired timer's deadline. Later sleeps keep waiting, because they may have
     /// started after the executor last polled I/O.
-    fn fire_alarm(self: &Rc<Self>, alarm: Instant) {
-        self.alarms.borrow_mut().remove(&alarm);
+    fn wake_due_sleeps(self: &Rc<Self>, alarm: Instant) {
+        self.alarm_deadlines.borrow_mut().remove(&alarm);
         let due = ..=(alarm, u64::MAX);
         let ended: Vec<_> = self.sleeps.borrow_mut().extract_if(due, |_, _| true).collect();
         for (_, waker) in ended {
@@ -133,8 +133,9 @@ impl SleepQueue {
     }
 }
 
-/// Waits for `span` and for one I/O poll. A timer that is ready at once has skipped the reactor, so it is set again.
-async fn wait_in_reactor<T: Future>(mut span: Duration, set_timer: fn(Duration) -> T) {
+/// Sleeps for `span`, and makes sure that the executor polls for I/O at least once. A timer that is ready immediately
+/// never yields to the executor, so it is set again.
+async fn sleep_and_poll_io<T: Future>(mut span: Duration, set_timer: fn(Duration) -> T) {
     let (mut span_min, mut has_waited) = (Duration::from_micros(1), false);
     while !has_waited {
         let mut timer = pin!(set_timer(span.max(span_min)));
@@ -193,12 +194,13 @@ mod tests {
                 (1..3_000).rev().for_each(|seconds| drop(sleep(Duration::from_secs(seconds))));
                 let spans = (0..1_000).rev().map(|step| Duration::from_micros(20 * step));
                 let sleeps: Vec<_> = spans.map(|span| (now() + span, sleep(span))).collect();
-                assert!(SleepQueue::current().alarms.borrow().len() < 64);
+                let armed = SleepQueue::for_current_executor().alarm_deadlines.borrow().len();
+                assert!(armed < 64);
                 for (deadline, sleep) in sleeps.into_iter().rev() {
                     sleep.await;
                     assert!(now() >= deadline);
                 }
-                assert!(SleepQueue::current().sleeps.borrow().is_empty());
+                assert!(SleepQueue::for_current_executor().sleeps.borrow().is_empty());
             }));
         }
     }

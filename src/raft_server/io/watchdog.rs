@@ -74,9 +74,9 @@ mod tests {
     use crate::IoBackend;
     use crate::io::tests::TEST_TIMEOUT;
 
-    struct RecordingWaker(mpsc::Sender<()>);
+    struct ChannelNotifyingWaker(mpsc::Sender<()>);
 
-    impl Wake for RecordingWaker {
+    impl Wake for ChannelNotifyingWaker {
         fn wake(self: Arc<Self>) {
             _ = self.0.send(());
         }
@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn the_executor_is_woken_again_although_its_task_has_not_run() {
         let ((sender, calls), mut task) = (mpsc::channel(), None);
-        let waker = Waker::from(Arc::new(RecordingWaker(sender)));
+        let waker = Waker::from(Arc::new(ChannelNotifyingWaker(sender)));
         let watchdog = Watchdog::for_executor(0, |work| {
             assert!(task.insert(work).as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         });

@@ -72,29 +72,30 @@ impl FailureDetector for TimeoutDetector {
 mod tests {
     use super::*;
 
-    const PEER: NodeId = NodeId(2);
+    const TEST_PEER_ID: NodeId = NodeId(2);
 
-    fn at_millis(millis: u64) -> Time {
+    fn time_from_millis(millis: u64) -> Time {
         Time(0) + Micros::from_millis(millis)
     }
 
     #[test]
     fn a_peer_is_alive_from_its_answer_until_silence_or_a_broken_connection() {
         let mut detector = TimeoutDetector::new(Duration::from_secs(1));
-        assert!(!detector.is_alive(at_millis(0), PEER));
-        detector.answered(at_millis(0), PEER);
-        assert!((1..=5).all(|round| detector.is_alive(at_millis(200 * round), PEER)));
-        assert!(!detector.is_alive(at_millis(1200), PEER));
-        detector.answered(at_millis(1300), PEER);
-        assert!(detector.is_alive(at_millis(1300), PEER));
-        detector.disconnected(at_millis(1300), PEER);
-        assert!(!detector.is_alive(at_millis(1300), PEER));
+        assert!(!detector.is_alive(time_from_millis(0), TEST_PEER_ID));
+        detector.answered(time_from_millis(0), TEST_PEER_ID);
+        let mut times = (1..=5).map(|round| time_from_millis(200 * round));
+        assert!(times.all(|now| detector.is_alive(now, TEST_PEER_ID)));
+        assert!(!detector.is_alive(time_from_millis(1200), TEST_PEER_ID));
+        detector.answered(time_from_millis(1300), TEST_PEER_ID);
+        assert!(detector.is_alive(time_from_millis(1300), TEST_PEER_ID));
+        detector.disconnected(time_from_millis(1300), TEST_PEER_ID);
+        assert!(!detector.is_alive(time_from_millis(1300), TEST_PEER_ID));
     }
 
     #[test]
     fn a_pause_of_this_host_is_not_held_against_the_peer() {
         let mut detector = TimeoutDetector::new(Duration::from_secs(1));
-        detector.answered(at_millis(0), PEER);
-        assert!(detector.is_alive(at_millis(60_000), PEER));
+        detector.answered(time_from_millis(0), TEST_PEER_ID);
+        assert!(detector.is_alive(time_from_millis(60_000), TEST_PEER_ID));
     }
 }

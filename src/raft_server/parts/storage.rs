@@ -125,7 +125,7 @@ pub enum Record {
     },
     /// Entries up to this index are in a durable snapshot. The storage may drop them when it likes, from the front.
     Trim(Index),
-    /// Removes the log. Its next record, if there is one, is a `Reset`, followed by a `HardState` and a `Doubt`.
+    /// Deletes the log. If the log is used again, its first records are a `Reset`, a `HardState` and a `Doubt`.
     Remove,
 }
 

@@ -25,22 +25,21 @@ pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, Error>)>;
 #[derive(Default)]
 pub(crate) struct RequestBatch {
     pub requests: Vec<Request>,
-    /// The requests' commands, concatenated. Copying frees a caller's vector at once, so its next command reuses the
-    /// memory.
+    /// The requests' commands, copied into one buffer so that each caller's vector is freed at once and can be reused.
     pub commands: Vec<u8>,
 }
 
 /// A caller's request to the host, or to one of the host's groups.
 pub(crate) enum Request {
-    ForGroup(GroupId, Call),
-    Start(Box<StartRequest>, Callback<()>),
-    Delete { group: GroupId, keeps_tombstone: bool, done: Callback<()> },
-    Import(Box<ImportRequest>, Callback<()>),
-    Salvage(GroupId, Rc<dyn Machine>, Callback<()>),
+    ForGroup(GroupId, GroupRequest),
+    Start(Box<StartServerRequest>, Callback<()>),
+    DeleteGroup { group: GroupId, keeps_tombstone: bool, on_done: Callback<()> },
+    ImportGroup(Box<ImportRequest>, Callback<()>),
+    SalvageGroup(GroupId, Rc<dyn Machine>, Callback<()>),
     Stop(Callback<()>),
 }
 
-pub(crate) struct StartRequest {
+pub(crate) struct StartServerRequest {
     pub config: GroupConfig,
     pub machine: Rc<dyn Machine>,
     /// Set when the server stops, so that its callers do not reach a later server of the same group.
@@ -48,7 +47,7 @@ pub(crate) struct StartRequest {
 }
 
 /// A caller's request to one group's server.
-pub(crate) enum Call {
+pub(crate) enum GroupRequest {
     /// A command in [`RequestBatch::commands`], answered with its output.
     Submit(Range<usize>, OutputSender),
     /// A command that is answered as soon as its position in the execution order is final, without its output.
@@ -72,7 +71,7 @@ pub(crate) struct ExportRequest {
     /// Whether the export includes logged commands that are not applied yet.
     pub includes_unapplied: bool,
     pub chunk_sender: mpsc::Sender<Vec<u8>>,
-    pub done: Callback<()>,
+    pub on_done: Callback<()>,
 }
 
 impl Request {
@@ -80,36 +79,36 @@ impl Request {
         match self {
             Self::ForGroup(_, call) => call.fail(error),
             Self::Start(_, done)
-            | Self::Delete { done, .. }
-            | Self::Import(_, done)
-            | Self::Salvage(.., done) => {
+            | Self::DeleteGroup { on_done: done, .. }
+            | Self::ImportGroup(_, done)
+            | Self::SalvageGroup(.., done) => {
                 done(Err(error));
             }
-            Self::Stop(done) => done(stop_result(error.reason())),
+            Self::Stop(done) => done(stop_reason_to_result(error.reason())),
         }
     }
 }
 
-impl Call {
+impl GroupRequest {
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Submit(_, done) => done.send(Err(error)),
             Self::Metrics(done) => done(Err(error)),
             Self::Subscribe(_) => {}
             Self::Status(done) => done(Err(error)),
-            Self::Stop(done) | Self::AwaitStop(done) => done(stop_result(error.reason())),
+            Self::Stop(done) | Self::AwaitStop(done) => done(stop_reason_to_result(error.reason())),
             Self::Enqueue(_, done)
             | Self::ReadBarrier(done)
             | Self::AwaitReady(done)
             | Self::Reconfigure(.., done)
-            | Self::Export(ExportRequest { done, .. })
+            | Self::Export(ExportRequest { on_done: done, .. })
             | Self::TakeSnapshot(done) => done(Err(error)),
         }
     }
 }
 
 /// Returns the result for a caller that waits for a stop: `Ok`, unless a failure caused the stop.
-pub(crate) fn stop_result(reason: &Reason) -> Result<(), Error> {
+pub(crate) fn stop_reason_to_result(reason: &Reason) -> Result<(), Error> {
     match reason {
         Reason::Stopped => Ok(()),
         failure => Err(Error::Rejected(failure.clone())),

@@ -21,7 +21,7 @@ use crate::parts::FailureDetector;
 const WARNING_INTERVAL: Micros = Micros::from_secs(5);
 
 /// Reads the monotonic clock during an event-loop turn. Used only to decide when a slow state machine must yield.
-pub(super) type Stopwatch = Box<dyn Fn() -> Time>;
+pub(super) type ClockReader = Box<dyn Fn() -> Time>;
 
 pub(super) type AddressValidator = fn(&Address) -> Result<(), String>;
 
@@ -40,14 +40,14 @@ pub(crate) struct Context {
     pub outbox: Outbox,
     pub journal: LogWriteQueue,
     /// Jobs that the driver has not taken yet.
-    pub jobs: Vec<(GroupId, Job)>,
+    pub jobs_to_start: Vec<(GroupId, Job)>,
     pub transfers: ActiveTransfers,
     pub group_count: usize,
     /// Why the last join request was vetoed. No caller receives that error, so it is logged at the next join request.
     pub last_join_veto: Rc<Cell<Option<String>>>,
     /// The time until which `warn_throttled` logs nothing.
     next_warning_at: Time,
-    stopwatch: Stopwatch,
+    clock_reader: ClockReader,
     address_validator: AddressValidator,
     /// The total size of all frames sent.
     pub sent_bytes: u64,
@@ -59,7 +59,7 @@ impl Context {
         config: HostConfig,
         detector: Box<dyn FailureDetector>,
         seed: u64,
-        stopwatch: Stopwatch,
+        clock_reader: ClockReader,
         address_validator: AddressValidator,
     ) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
@@ -73,12 +73,12 @@ impl Context {
             peers: Peers::new(&config, detector),
             outbox: Outbox::new(&config, random.u64(..)),
             journal: LogWriteQueue::default(),
-            jobs: Vec::new(),
+            jobs_to_start: Vec::new(),
             transfers: ActiveTransfers::default(),
             group_count: 0,
             last_join_veto: Rc::default(),
             next_warning_at: Time(0),
-            stopwatch,
+            clock_reader,
             address_validator,
             sent_bytes: 0,
             received_bytes: 0,
@@ -98,7 +98,7 @@ impl Context {
 
     pub(super) fn metrics(&self) -> HostMetrics {
         HostMetrics {
-            log_writes: self.journal.write_count,
+            log_writes: self.journal.completed_write_count,
             log_write_time: self.journal.write_time.into(),
             sent_bytes: self.sent_bytes,
             received_bytes: self.received_bytes,
@@ -113,7 +113,7 @@ impl Context {
 
     /// Whether this event-loop turn has run so long that I/O should be served before more commands are applied.
     pub(super) fn is_turn_overdue(&self) -> bool {
-        (self.stopwatch)().since(self.now).0 >= self.heartbeat_interval.0 / 4
+        (self.clock_reader)().since(self.now).0 >= self.heartbeat_interval.0 / 4
     }
 
     pub(super) fn request_deadline(&self) -> Time {

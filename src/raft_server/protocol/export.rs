@@ -8,10 +8,10 @@ use super::codec::{Malformed, PutFields, Reader, length_u32};
 use super::payload::Payload;
 use crate::api::config::InitialConfig;
 
-/// The part of an export that precedes the state machine's records.
+/// The start of a group's exported state, before the state machine's own records.
 pub(crate) struct ExportPreamble {
     /// The number of commands applied to the exported state.
-    pub applied_count: u64,
+    pub applied_command_count: u64,
     pub log_time: WallTime,
     /// The timestamps and payloads of logged entries that are not yet applied to the exported state.
     pub unapplied_entries: Vec<(WallTime, Vec<u8>)>,
@@ -29,7 +29,7 @@ pub(crate) struct ImportRequest {
 impl ExportPreamble {
     pub(super) fn into_parts(self) -> Vec<Vec<u8>> {
         let mut head = Vec::new();
-        head.put_u64(self.applied_count);
+        head.put_u64(self.applied_command_count);
         head.put_u64(self.log_time.0);
         head.put_u32(length_u32(self.unapplied_entries.len()));
         let unapplied = self.unapplied_entries.into_iter();
@@ -41,8 +41,8 @@ impl ExportPreamble {
     /// Decodes an export's header. Also returns the number of entries that follow, for [`Self::push_entry`].
     pub(crate) fn decode_header(part: &[u8]) -> Result<(Self, u32), Malformed> {
         let mut reader = Reader(part);
-        let (applied_count, log_time) = (reader.u64()?, WallTime(reader.u64()?));
-        Ok((Self { applied_count, log_time, unapplied_entries: Vec::new() }, reader.u32()?))
+        let (applied_command_count, log_time) = (reader.u64()?, WallTime(reader.u64()?));
+        Ok((Self { applied_command_count, log_time, unapplied_entries: Vec::new() }, reader.u32()?))
     }
 
     pub(crate) fn push_entry(&mut self, part: &[u8]) -> Result<(), Malformed> {

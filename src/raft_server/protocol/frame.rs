@@ -31,22 +31,20 @@ pub(crate) struct SenderInfo<'a> {
 pub(crate) enum HostMsg<'a> {
     /// A liveness probe. Hosts before 0.1.5 send no `PingInfo`, and are sent no fragments.
     Ping(Option<PingInfo>),
+    /// The response to a ping.
     Pong(Option<PingInfo>),
+    /// A part of a large message, which the receiver reassembles.
     Fragment(Fragment<'a>),
     /// Requests a description of the group, and optionally that the sender be added as a member.
-    Discover {
-        join: bool,
-    },
+    Discover { wants_to_join: bool },
     /// The sender has no state of the group. Carries the configuration with which it would create the group, if any.
     Uninitialized(Option<InitialConfig>),
+    /// The group's creation settings and membership, as the sender knows them.
     GroupInfo(Box<GroupInfo>),
     /// No server of this group runs on the sender.
     NotRunning,
-    /// A message between two members of a group. `identity` is the random ID chosen when the group was created.
-    Group {
-        identity: u64,
-        body: GroupMsg<'a>,
-    },
+    /// A message between two members of a group. `unique_id` is the random ID chosen when the group was created.
+    Group { unique_id: u64, body: GroupMsg<'a> },
 }
 
 /// The sender's clock and health, carried by each ping and pong.
@@ -80,71 +78,48 @@ pub(crate) struct Fragment<'a> {
 /// A member's description of its group (creation settings and membership), sent to a host that looks for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupInfo {
-    pub founding: FoundingRecord,
+    pub founding_record: FoundingRecord,
     pub roster: Roster,
     /// Whether the group may have held an election.
     pub may_have_voted: bool,
-    /// Whether no membership change is pending: every lane has the requested voters, and a leader that the sender follows.
+    /// Whether the membership is settled: each of the group's Raft logs has the requested voters and a leader that the
+    /// sender follows.
     pub has_converged: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GroupMsg<'a> {
-    Raft {
-        lane: u16,
-        message: Message,
-    },
-    /// Asks the lane's leader to log an entry with timestamp `timestamp` or later, so that the sender can order the other
-    /// lanes' entries up to that time.
-    AdvanceLane {
-        lane: u16,
-        timestamp: WallTime,
-    },
+    /// A Raft message for one of the group's logs (`lane`).
+    Raft { lane: u16, message: Message },
+    /// Asks the leader of one of the group's logs (`lane`) to append an entry dated `target_timestamp` or later. The logs are
+    /// merged by timestamp, so the sender cannot order the other logs' entries up to that time without it.
+    AdvanceLane { lane: u16, target_timestamp: WallTime },
     /// The lane's leader offers a snapshot that ends at `lane_index` in the lane's log, and at `merged_index` in the
     /// merged order of all lanes.
-    SnapshotOffer {
-        lane: u16,
-        lane_index: Index,
-        merged_index: Index,
-    },
+    SnapshotOffer { lane: u16, lane_index: Index, merged_index: Index },
     /// Requests a chunk of the receiver's snapshot. The requester picks a random transfer id.
-    FetchChunk {
-        transfer_id: u64,
-        sequence: u64,
-    },
+    FetchChunk { transfer_id: u64, sequence: u64 },
     /// Answers a fetch. An empty chunk ends the snapshot.
-    Chunk {
-        transfer_id: u64,
-        sequence: u64,
-        bytes: &'a [u8],
-    },
-    /// Reports that the sender has fetched `chunks` chunks of a snapshot, and will need the log after it.
-    FetchProgress {
-        transfer_id: u64,
-        chunks: u64,
-    },
+    SnapshotChunk { transfer_id: u64, sequence: u64, bytes: &'a [u8] },
+    /// Reports that the sender has fetched `chunk_count` chunks of a snapshot, and will need the log after it.
+    FetchProgress { transfer_id: u64, chunk_count: u64 },
     /// Answers a repeated request for a snapshot chunk that is still being read or in flight.
-    ChunkPending {
-        transfer_id: u64,
-    },
+    ChunkPending { transfer_id: u64 },
     /// The leader rejects a membership change that the recipient proposed.
-    Denied {
-        proposal: ProposalId,
-        denial: ChangeDenial,
-    },
+    ChangeDenied { proposal_id: ProposalId, denial: MembershipDenial },
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ChangeDenial {
+pub(crate) enum MembershipDenial {
     Veto(String),
     MembersDiffer(Members),
 }
 
-impl From<ChangeDenial> for Reason {
-    fn from(denial: ChangeDenial) -> Self {
+impl From<MembershipDenial> for Reason {
+    fn from(denial: MembershipDenial) -> Self {
         match denial {
-            ChangeDenial::Veto(text) => Self::Vetoed(text),
-            ChangeDenial::MembersDiffer(members) => Self::MembersDiffer(members),
+            MembershipDenial::Veto(text) => Self::Vetoed(text),
+            MembershipDenial::MembersDiffer(members) => Self::MembersDiffer(members),
         }
     }
 }
@@ -159,7 +134,7 @@ const KIND_RAFT: u8 = 7;
 const KIND_ADVANCE_LANE: u8 = 8;
 const KIND_SNAPSHOT_OFFER: u8 = 9;
 const KIND_FETCH_CHUNK: u8 = 10;
-const KIND_CHUNK: u8 = 11;
+const KIND_SNAPSHOT_CHUNK: u8 = 11;
 const KIND_FRAGMENT: u8 = 12;
 const KIND_CHUNK_PENDING: u8 = 13;
 const KIND_CHANGE_DENIED: u8 = 14;
@@ -208,15 +183,15 @@ impl<'a> HostMsg<'a> {
                 out.put_u32(length_u32(piece.offset));
                 out.extend_from_slice(piece.bytes);
             }
-            Self::Discover { join } => out.push((*join).into()),
+            Self::Discover { wants_to_join } => out.push((*wants_to_join).into()),
             Self::Uninitialized(Some(founding)) => encode_initial_config(founding, out),
             Self::GroupInfo(description) => {
-                description.founding.encode(out);
+                description.founding_record.encode(out);
                 description.roster.encode(out);
                 out.extend([description.may_have_voted, description.has_converged].map(u8::from));
             }
-            Self::Group { identity, body } => {
-                out.put_u64(*identity);
+            Self::Group { unique_id, body } => {
+                out.put_u64(*unique_id);
                 body.encode(out);
             }
         });
@@ -235,10 +210,10 @@ impl<'a> HostMsg<'a> {
             Self::Group { body: GroupMsg::AdvanceLane { .. }, .. } => KIND_ADVANCE_LANE,
             Self::Group { body: GroupMsg::SnapshotOffer { .. }, .. } => KIND_SNAPSHOT_OFFER,
             Self::Group { body: GroupMsg::FetchChunk { .. }, .. } => KIND_FETCH_CHUNK,
-            Self::Group { body: GroupMsg::Chunk { .. }, .. } => KIND_CHUNK,
+            Self::Group { body: GroupMsg::SnapshotChunk { .. }, .. } => KIND_SNAPSHOT_CHUNK,
             Self::Group { body: GroupMsg::ChunkPending { .. }, .. } => KIND_CHUNK_PENDING,
             Self::Group { body: GroupMsg::FetchProgress { .. }, .. } => KIND_FETCH_PROGRESS,
-            Self::Group { body: GroupMsg::Denied { .. }, .. } => KIND_CHANGE_DENIED,
+            Self::Group { body: GroupMsg::ChangeDenied { .. }, .. } => KIND_CHANGE_DENIED,
         }
     }
 
@@ -253,18 +228,18 @@ impl<'a> HostMsg<'a> {
                 offset: body.u32()? as usize,
                 bytes: body.0,
             }),
-            KIND_DISCOVER => Self::Discover { join: body.read_bool()? },
+            KIND_DISCOVER => Self::Discover { wants_to_join: body.read_bool()? },
             KIND_UNINITIALIZED if body.is_empty() => Self::Uninitialized(None),
             KIND_UNINITIALIZED => Self::Uninitialized(Some(decode_initial_config(&mut body)?)),
             KIND_GROUP_INFO => Self::GroupInfo(Box::new(GroupInfo {
-                founding: FoundingRecord::decode(&mut body)?,
+                founding_record: FoundingRecord::decode(&mut body)?,
                 roster: Roster::decode(&mut body)?,
                 may_have_voted: body.read_bool()?,
                 has_converged: body.read_bool()?,
             })),
             KIND_NOT_RUNNING => Self::NotRunning,
-            KIND_RAFT..=KIND_CHUNK | KIND_CHUNK_PENDING..=KIND_FETCH_PROGRESS => {
-                Self::Group { identity: body.u64()?, body: GroupMsg::decode(kind, body)? }
+            KIND_RAFT..=KIND_SNAPSHOT_CHUNK | KIND_CHUNK_PENDING..=KIND_FETCH_PROGRESS => {
+                Self::Group { unique_id: body.u64()?, body: GroupMsg::decode(kind, body)? }
             }
             _ => return Ok(None),
         }))
@@ -303,32 +278,32 @@ impl<'a> GroupMsg<'a> {
                 out.put_u16(*lane);
                 message.encode(out);
             }
-            Self::AdvanceLane { lane, timestamp } => {
+            Self::AdvanceLane { lane, target_timestamp } => {
                 out.put_u16(*lane);
-                out.put_u64(timestamp.0);
+                out.put_u64(target_timestamp.0);
             }
             Self::SnapshotOffer { lane, lane_index, merged_index } => {
                 out.put_u16(*lane);
                 out.put_u64(lane_index.0);
                 out.put_u64(merged_index.0);
             }
-            Self::FetchChunk { transfer_id: transfer, sequence }
-            | Self::FetchProgress { transfer_id: transfer, chunks: sequence } => {
-                out.put_u64(*transfer);
+            Self::FetchChunk { transfer_id, sequence }
+            | Self::FetchProgress { transfer_id, chunk_count: sequence } => {
+                out.put_u64(*transfer_id);
                 out.put_u64(*sequence);
             }
-            Self::Denied { proposal, denial } => {
-                out.put_u64(proposal.proposer_id);
-                out.put_u64(proposal.attempt);
-                out.push(matches!(denial, ChangeDenial::Veto(_)).into());
+            Self::ChangeDenied { proposal_id, denial } => {
+                out.put_u64(proposal_id.proposer_id);
+                out.put_u64(proposal_id.attempt);
+                out.push(matches!(denial, MembershipDenial::Veto(_)).into());
                 match denial {
-                    ChangeDenial::Veto(text) => out.put_bytes(text.as_bytes()),
-                    ChangeDenial::MembersDiffer(members) => out.put_members(members),
+                    MembershipDenial::Veto(text) => out.put_bytes(text.as_bytes()),
+                    MembershipDenial::MembersDiffer(members) => out.put_members(members),
                 }
             }
-            Self::ChunkPending { transfer_id: transfer } => out.put_u64(*transfer),
-            Self::Chunk { transfer_id: transfer, sequence, bytes } => {
-                out.put_u64(*transfer);
+            Self::ChunkPending { transfer_id } => out.put_u64(*transfer_id),
+            Self::SnapshotChunk { transfer_id, sequence, bytes } => {
+                out.put_u64(*transfer_id);
                 out.put_u64(*sequence);
                 out.extend_from_slice(bytes);
             }
@@ -342,7 +317,7 @@ impl<'a> GroupMsg<'a> {
                 message: Message::decode(body.0).map_err(|_| Malformed::Invalid("Raft message"))?,
             },
             KIND_ADVANCE_LANE => {
-                Self::AdvanceLane { lane: body.u16()?, timestamp: WallTime(body.u64()?) }
+                Self::AdvanceLane { lane: body.u16()?, target_timestamp: WallTime(body.u64()?) }
             }
             KIND_SNAPSHOT_OFFER => Self::SnapshotOffer {
                 lane: body.u16()?,
@@ -352,19 +327,23 @@ impl<'a> GroupMsg<'a> {
             KIND_FETCH_CHUNK => {
                 Self::FetchChunk { transfer_id: body.u64()?, sequence: body.u64()? }
             }
-            KIND_CHANGE_DENIED => Self::Denied {
-                proposal: ProposalId { proposer_id: body.u64()?, attempt: body.u64()? },
+            KIND_CHANGE_DENIED => Self::ChangeDenied {
+                proposal_id: ProposalId { proposer_id: body.u64()?, attempt: body.u64()? },
                 denial: if body.read_bool()? {
-                    ChangeDenial::Veto(String::from_utf8_lossy(body.read_bytes()?).into())
+                    MembershipDenial::Veto(String::from_utf8_lossy(body.read_bytes()?).into())
                 } else {
-                    ChangeDenial::MembersDiffer(body.read_members()?)
+                    MembershipDenial::MembersDiffer(body.read_members()?)
                 },
             },
             KIND_FETCH_PROGRESS => {
-                Self::FetchProgress { transfer_id: body.u64()?, chunks: body.u64()? }
+                Self::FetchProgress { transfer_id: body.u64()?, chunk_count: body.u64()? }
             }
             KIND_CHUNK_PENDING => Self::ChunkPending { transfer_id: body.u64()? },
-            _ => Self::Chunk { transfer_id: body.u64()?, sequence: body.u64()?, bytes: body.0 },
+            _ => Self::SnapshotChunk {
+                transfer_id: body.u64()?,
+                sequence: body.u64()?,
+                bytes: body.0,
+            },
         })
     }
 }

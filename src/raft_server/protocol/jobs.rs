@@ -28,18 +28,18 @@ pub(crate) enum Job {
     LoadGroup(Option<(Rc<dyn Machine>, SnapshotId)>, CancelToken),
     SaveSnapshot(Box<SnapshotHeader>, Box<dyn RecordSource>, CancelToken),
     /// Restores the machine from received chunks, and stores the snapshot (only its header for an on-disk machine).
-    ReceiveSnapshot(Box<SnapshotHeader>, (Rc<dyn Machine>, SnapshotId), Pipe),
-    /// Streams a snapshot's chunks into the `Pipe` for sending: the given snapshot, or else the stored one.
-    SendSnapshot(Option<(Box<SnapshotHeader>, Box<dyn RecordSource>)>, Pipe),
+    ReceiveSnapshot(Box<SnapshotHeader>, (Rc<dyn Machine>, SnapshotId), SnapshotChunkPipe),
+    /// Streams a snapshot's chunks into the `SnapshotChunkPipe` for sending: the given snapshot, or else the stored one.
+    SendSnapshot(Option<(Box<SnapshotHeader>, Box<dyn RecordSource>)>, SnapshotChunkPipe),
     /// Streams an export to its caller: the given leading parts, then the state's records.
     Export(ExportRequest, Vec<Vec<u8>>, Box<dyn RecordSource>, CancelToken),
     /// Stores the header and the imported chunks as the group's snapshot, with the same result as saving a snapshot.
-    Import(Box<SnapshotHeader>, mpsc::Receiver<Vec<u8>>),
+    ImportSnapshot(Box<SnapshotHeader>, mpsc::Receiver<Vec<u8>>),
     RemoveSnapshot,
-    /// Moves log entries of the lane with the given index from memory to disk.
-    Spill(usize, Vec<Entry>),
+    /// Moves log entries from memory to disk. The number says which of the group's Raft logs (lanes) they belong to.
+    SpillEntries(usize, Vec<Entry>),
     /// Reads spilled entries back for a follower.
-    ReadSpill(usize, EntriesRequest, Rc<dyn Spill>),
+    ReadSpilledEntries(usize, EntriesRequest, Rc<dyn Spill>),
 }
 
 /// A group's stored snapshot and logs. There are no logs if the snapshot is a deleted group's tombstone.
@@ -47,16 +47,16 @@ pub(crate) type LoadedGroup = (StoredSnapshot, Vec<StoredLog>);
 
 pub(crate) enum JobResult {
     /// The loaded group, or `None` if the storage has no data of it.
-    Load(Result<Option<LoadedGroup>, Reason>),
-    Save(Result<StoredSnapshot, Reason>),
+    LoadGroup(Result<Option<LoadedGroup>, Reason>),
+    SaveSnapshot(Result<StoredSnapshot, Reason>),
     ReceiveSnapshot(Result<(StoredSnapshot, Box<dyn RecordSink>), Reason>),
     SendSnapshot(Result<(), Reason>),
     Export,
     RemoveSnapshot(Result<(), Reason>),
-    /// A handle to a lane's entries that were moved to disk, or `None` if they must stay in memory.
+    /// The result of moving one Raft log's entries to disk: a handle to them, or `None` if they must stay in memory.
     SpillEntries(usize, Option<Box<dyn Spill>>),
     /// The spilled entries read for a follower. Empty if the read failed.
-    ReadSpill(usize, EntriesRequest, Vec<Entry>),
+    ReadSpilledEntries(usize, EntriesRequest, Vec<Entry>),
 }
 
 /// Lets a job detect its cancellation. The group cancels by dropping the `Rc`.
@@ -71,27 +71,27 @@ impl CancelToken {
 /// The running snapshot transfers of a host, as one group ID per sending or receiving job.
 #[derive(Default)]
 pub(super) struct ActiveTransfers {
-    pub sending: Vec<GroupId>,
-    pub receiving: Vec<GroupId>,
+    pub sending_groups: Vec<GroupId>,
+    pub receiving_groups: Vec<GroupId>,
 }
 
 impl ActiveTransfers {
     pub(super) fn may_send(&self) -> bool {
-        self.sending.len() < TRANSFERS_MAX
+        self.sending_groups.len() < TRANSFERS_MAX
     }
 
     pub(super) fn may_receive(&self) -> bool {
-        self.receiving.len() < TRANSFERS_MAX
+        self.receiving_groups.len() < TRANSFERS_MAX
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
-        self.sending.iter().chain(&self.receiving).copied()
+        self.sending_groups.iter().chain(&self.receiving_groups).copied()
     }
 
     pub(super) fn remove_finished(&mut self, group: GroupId, report: &JobResult) {
         let groups = match report {
-            JobResult::SendSnapshot(_) => &mut self.sending,
-            JobResult::ReceiveSnapshot(_) => &mut self.receiving,
+            JobResult::SendSnapshot(_) => &mut self.sending_groups,
+            JobResult::ReceiveSnapshot(_) => &mut self.receiving_groups,
             _ => return,
         };
         let at = groups.iter().position(|&it| it == group).expect("counted when it began");
@@ -101,7 +101,7 @@ impl ActiveTransfers {
 
 /// One end of a short queue of chunks between a group and its job. An empty chunk ends the snapshot, and dropping an
 /// end cancels the transfer.
-pub(crate) struct Pipe(Rc<RefCell<PipeBuffer>>);
+pub(crate) struct SnapshotChunkPipe(Rc<RefCell<PipeBuffer>>);
 
 #[derive(Default)]
 struct PipeBuffer {
@@ -109,7 +109,7 @@ struct PipeBuffer {
     waker: Option<Waker>,
 }
 
-impl Pipe {
+impl SnapshotChunkPipe {
     pub(super) fn pair() -> (Self, Self) {
         let chunks = Rc::new(RefCell::default());
         (Self(chunks.clone()), Self(chunks))
@@ -161,7 +161,7 @@ impl Pipe {
     }
 }
 
-impl Drop for Pipe {
+impl Drop for SnapshotChunkPipe {
     fn drop(&mut self) {
         self.wake();
     }

@@ -14,8 +14,8 @@ use crate::parts::Record;
 
 /// The staged bytes beyond which this host stops proposing. At twice this size it also rejects leaders' commands.
 const STAGED_BYTES_MAX: usize = 16 << 20;
-/// The bytes of commands still accepted on a full disk, so that those in flight can commit and reads continue. The same
-/// amount again is reserved for entries that leaders need. After that, only votes are stored.
+/// Once the disk is reported full, this many more bytes of commands are logged, so that those in flight commit and
+/// reads continue. As much again is kept for entries that leaders need. After that, only votes are stored.
 const FULL_DISK_RESERVE_BYTES: usize = 4 << 20;
 /// The reserved disk space that each write uses beyond its entries, because a disk writes whole blocks.
 const WRITE_OVERHEAD_BYTES: usize = 4 << 10;
@@ -24,8 +24,8 @@ const WRITE_OVERHEAD_BYTES: usize = 4 << 10;
 pub(super) enum PostWriteAction {
     /// Sends a lane's votes and acknowledgements, and reports its last entry as persisted.
     LanePersisted { lane: u16, messages: Vec<Message>, last_entry: Option<(Term, Index)> },
-    /// Reports a completed log flush to the group, whose startup or shutdown is waiting for it.
-    Flushed,
+    /// Tells a group that is starting or stopping that the log flush it waits for has completed.
+    ReportLogFlushed,
 }
 
 #[derive(Default)]
@@ -38,14 +38,14 @@ pub(super) struct LogWriteQueue {
     ready_actions: VecDeque<(GroupId, PostWriteAction)>,
     staged_bytes: usize,
     write_started_at: Time,
-    stall_timer_start: Time,
+    stall_timer_started_at: Time,
     is_stalled: bool,
     /// The time until which the disk counts as slow: during a stall, and for a while after it.
-    slow_until: Option<Time>,
+    disk_slow_until: Option<Time>,
     /// The bytes logged since the disk became full. `None` while it is not full.
-    reserve_bytes_used: Option<usize>,
+    bytes_since_disk_full: Option<usize>,
     /// The number of completed writes.
-    pub write_count: u64,
+    pub completed_write_count: u64,
     pub write_time: Micros,
 }
 
@@ -53,13 +53,13 @@ impl LogWriteQueue {
     pub(super) fn stage(&mut self, log: GroupId, record: Record) {
         if let Record::Entry(entry) = &record {
             self.staged_bytes += entry.cost();
-            self.reserve_bytes_used = self.reserve_bytes_used.map(|used| used + entry.cost());
+            self.bytes_since_disk_full = self.bytes_since_disk_full.map(|used| used + entry.cost());
         }
         self.staged_records.push((log, record));
     }
 
     /// Stages the records that reset `log` to an empty log after `(term, index)`, discarding its old state.
-    pub(super) fn begin_log(
+    pub(super) fn stage_log_reset(
         &mut self,
         log: GroupId,
         term: Term,
@@ -71,7 +71,7 @@ impl LogWriteQueue {
         self.stage(log, Record::Doubt(doubt));
     }
 
-    /// Queues an action for when all records staged so far are durable. [`Self::take_ready`] returns actions in order.
+    /// Queues an action for when all records staged so far are durable. [`Self::pop_ready_action`] returns actions in order.
     pub(super) fn when_durable(&mut self, group: GroupId, action: PostWriteAction) {
         if !self.staged_records.is_empty() {
             self.staged_actions.push((group, action));
@@ -86,61 +86,62 @@ impl LogWriteQueue {
         if self.in_flight_actions.is_some() || self.staged_records.is_empty() {
             return None;
         }
-        (self.staged_bytes, self.write_started_at, self.stall_timer_start) = (0, now, now);
-        self.reserve_bytes_used = self.reserve_bytes_used.map(|used| used + WRITE_OVERHEAD_BYTES);
+        (self.staged_bytes, self.write_started_at, self.stall_timer_started_at) = (0, now, now);
+        self.bytes_since_disk_full =
+            self.bytes_since_disk_full.map(|used| used + WRITE_OVERHEAD_BYTES);
         self.in_flight_actions = Some(std::mem::take(&mut self.staged_actions));
         Some(std::mem::take(&mut self.staged_records))
     }
 
     pub(super) fn write_completed(&mut self, now: Time) {
         self.is_stalled = false;
-        self.write_count += 1;
+        self.completed_write_count += 1;
         self.write_time.0 += now.since(self.write_started_at).0;
         self.ready_actions.extend(self.in_flight_actions.take().expect("a write was in flight"));
     }
 
     /// Updates the disk's full, stalled and slow states. Called once per event-loop turn.
     pub(super) fn update_health(&mut self, now: Time, election_timeout: Micros, is_full: bool) {
-        self.reserve_bytes_used = is_full.then(|| self.reserve_bytes_used.unwrap_or(0));
+        self.bytes_since_disk_full = is_full.then(|| self.bytes_since_disk_full.unwrap_or(0));
         // Restart the stall timer if this host was paused, because it may not have submitted or polled the write.
         if now.since(self.stalls_at(election_timeout)).0 > election_timeout.0 / 2 {
-            self.stall_timer_start = now;
+            self.stall_timer_started_at = now;
         }
         self.is_stalled |= now >= self.stalls_at(election_timeout);
         if self.is_stalled {
-            self.slow_until = Some(Fitness::unfit_until(now, election_timeout));
+            self.disk_slow_until = Some(Fitness::unfit_until(now, election_timeout));
         }
-        self.slow_until.take_if(|until| *until <= now);
+        self.disk_slow_until.take_if(|until| *until <= now);
     }
 
     pub(super) fn stalls_at(&self, election_timeout: Micros) -> Time {
         if self.in_flight_actions.is_some() && !self.is_stalled {
-            Fitness::stalls_at(self.stall_timer_start, election_timeout)
+            Fitness::stalls_at(self.stall_timer_started_at, election_timeout)
         } else {
             NEVER
         }
     }
 
     pub(super) fn is_disk_full(&self) -> bool {
-        self.reserve_bytes_used.is_some()
+        self.bytes_since_disk_full.is_some()
     }
 
     pub(super) fn is_disk_slow(&self) -> bool {
-        self.slow_until.is_some()
+        self.disk_slow_until.is_some()
     }
 
     pub(super) fn has_capacity(&self) -> bool {
         !self.is_stalled && self.staged_bytes < STAGED_BYTES_MAX
     }
 
-    pub(super) fn load_level(&self) -> Fitness {
+    pub(super) fn backpressure_level(&self) -> Fitness {
+        let has_used_reserve = |bytes| self.bytes_since_disk_full >= Some(bytes);
+        let is_backlogged = || self.staged_bytes >= 2 * STAGED_BYTES_MAX;
         if self.is_stalled {
             Fitness::Stalled
-        } else if self.reserve_bytes_used >= Some(2 * FULL_DISK_RESERVE_BYTES + COMMAND_BYTES_MAX) {
+        } else if has_used_reserve(2 * FULL_DISK_RESERVE_BYTES + COMMAND_BYTES_MAX) {
             Fitness::Exhausted
-        } else if self.staged_bytes >= 2 * STAGED_BYTES_MAX
-            || self.reserve_bytes_used >= Some(FULL_DISK_RESERVE_BYTES)
-        {
+        } else if is_backlogged() || has_used_reserve(FULL_DISK_RESERVE_BYTES) {
             Fitness::Saturated
         } else if self.is_disk_full() || self.is_disk_slow() {
             Fitness::Unfit
@@ -149,7 +150,7 @@ impl LogWriteQueue {
         }
     }
 
-    pub(super) fn take_ready(&mut self) -> Option<(GroupId, PostWriteAction)> {
+    pub(super) fn pop_ready_action(&mut self) -> Option<(GroupId, PostWriteAction)> {
         self.ready_actions.pop_front()
     }
 }

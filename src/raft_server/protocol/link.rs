@@ -16,7 +16,7 @@ use sunstar_raft::hosting::Window;
 
 use super::frame::Fragment;
 
-const WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=16 << 20;
+const SEND_WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=16 << 20;
 const FRAGMENTS_PER_WINDOW: usize = 4;
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
 /// The size limit of queued messages, beyond which new ones are dropped.
@@ -29,27 +29,27 @@ const PENDING_PINGS_MAX: usize = 64;
 /// Identifies an ordered send queue. Queues are served round-robin, so one group's large message blocks no other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum QueueId {
-    Log(GroupId),
+    RaftLog(GroupId),
     Snapshot(GroupId),
 }
 
 /// A key that is equal for a message and its retransmission.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DedupKey {
-    Entries { log: GroupId, term: Term, prev_index: Index },
-    Chunk { transfer_id: u64, sequence: u64 },
+    AppendEntries { log_id: GroupId, term: Term, prev_index: Index },
+    SnapshotChunk { transfer_id: u64, sequence: u64 },
 }
 
 /// An encoded message that waits for the send window.
 pub(super) struct QueuedMessage {
     pub message_id: u64,
-    pub queue: QueueId,
+    pub queue_id: QueueId,
     pub dedup_key: Option<DedupKey>,
     pub bytes: Vec<u8>,
 }
 
 /// A byte range of a queued message.
-pub(super) struct MessageSlice(Rc<QueuedMessage>, Range<usize>);
+pub(super) struct MessageByteRange(Rc<QueuedMessage>, Range<usize>);
 
 struct SentPing {
     sequence: u64,
@@ -57,7 +57,7 @@ struct SentPing {
     /// The link's total bytes sent at the time of this ping.
     sent_bytes: u64,
     bytes_in_flight: u64,
-    fragment: Option<MessageSlice>,
+    attached_fragment: Option<MessageByteRange>,
 }
 
 pub(super) struct Link {
@@ -70,19 +70,19 @@ pub(super) struct Link {
     /// The unanswered pings, oldest first.
     pending_pings: VecDeque<SentPing>,
     /// The messages waiting to be sent. Empty queues are removed.
-    queues: BTreeMap<QueueId, VecDeque<MessageSlice>>,
+    queues: BTreeMap<QueueId, VecDeque<MessageByteRange>>,
     queued_bytes: usize,
     last_served_queue: QueueId,
     /// The fragments to retransmit. They keep their boundaries, by which the receiver detects duplicates.
-    lost_fragments: VecDeque<MessageSlice>,
-    /// The recently sent messages. A duplicate is dropped while the original is queued or in flight, and until this time.
-    recent_messages: BTreeMap<DedupKey, (Weak<QueuedMessage>, Time)>,
+    lost_fragments: VecDeque<MessageByteRange>,
+    /// Recently sent messages, to drop duplicates: while the original is queued or in flight, and until the stored time.
+    sent_message_dedup: BTreeMap<DedupKey, (Weak<QueuedMessage>, Time)>,
 }
 
 impl Link {
     pub(super) fn new(election_timeout: Micros) -> Self {
         Self {
-            send_window: Window::new(WINDOW_BYTES, election_timeout),
+            send_window: Window::new(SEND_WINDOW_BYTES, election_timeout),
             election_timeout,
             acked_bytes: 0,
             bytes_at_last_ping: 0,
@@ -90,15 +90,15 @@ impl Link {
             pending_pings: VecDeque::new(),
             queues: BTreeMap::new(),
             queued_bytes: 0,
-            last_served_queue: QueueId::Log(GroupId(0)),
+            last_served_queue: QueueId::RaftLog(GroupId(0)),
             lost_fragments: VecDeque::new(),
-            recent_messages: BTreeMap::new(),
+            sent_message_dedup: BTreeMap::new(),
         }
     }
 
     /// Whether a message with this key is queued, in flight or just delivered.
     pub(super) fn is_in_flight(&self, now: Time, subject: DedupKey) -> bool {
-        self.recent_messages
+        self.sent_message_dedup
             .get(&subject)
             .is_some_and(|(message, until)| message.strong_count() > 0 || now < *until)
     }
@@ -119,13 +119,14 @@ impl Link {
         }
         let (length, message) = (message.bytes.len(), Rc::new(message));
         self.queued_bytes += length;
-        self.recent_messages
+        self.sent_message_dedup
             .extend(message.dedup_key.map(|it| (it, (Rc::downgrade(&message), Time(0)))));
-        self.queues.entry(message.queue).or_default().push_back(MessageSlice(message, 0..length));
+        let queue = self.queues.entry(message.queue_id).or_default();
+        queue.push_back(MessageByteRange(message, 0..length));
     }
 
     /// Takes the next message or message fragment that the send window allows, and counts it as sent.
-    pub(super) fn next_slice(&mut self) -> Option<MessageSlice> {
+    pub(super) fn take_next_sendable_fragment(&mut self) -> Option<MessageByteRange> {
         if self.sent_bytes - self.acked_bytes >= self.send_window.bytes() {
             return None;
         }
@@ -134,21 +135,21 @@ impl Link {
         Some(part)
     }
 
-    fn take_queued(&mut self) -> Option<MessageSlice> {
+    fn take_queued(&mut self) -> Option<MessageByteRange> {
         let mut later =
             self.queues.range((Bound::Excluded(self.last_served_queue), Bound::Unbounded));
         self.last_served_queue = *later.next().or(self.queues.first_key_value())?.0;
-        let window = usize::try_from(self.send_window.bytes()).expect("within `WINDOW_BYTES`");
+        let window = usize::try_from(self.send_window.bytes()).expect("within `SEND_WINDOW_BYTES`");
         let queue = self.queues.get_mut(&self.last_served_queue)?;
-        let MessageSlice(message, Range { start, end }) = queue.pop_front()?;
+        let MessageByteRange(message, Range { start, end }) = queue.pop_front()?;
         let cut = end.min(start + (window / FRAGMENTS_PER_WINDOW).min(FRAGMENT_BYTES_MAX));
         if cut < end {
-            queue.push_front(MessageSlice(message.clone(), cut..end));
+            queue.push_front(MessageByteRange(message.clone(), cut..end));
         } else if queue.is_empty() {
             self.queues.remove(&self.last_served_queue);
         }
         self.queued_bytes -= cut - start;
-        Some(MessageSlice(message, start..cut))
+        Some(MessageByteRange(message, start..cut))
     }
 
     /// Whether an extra ping is needed, because the send window could fill before the next regular pong.
@@ -156,44 +157,50 @@ impl Link {
         self.sent_bytes - self.bytes_at_last_ping >= self.send_window.bytes() / 2
     }
 
-    /// Records a sent ping, whose pong will acknowledge all bytes sent so far. `fragment` is sent in the same frame.
-    pub(super) fn record_ping(&mut self, now: Time, sequence: u64, fragment: Option<MessageSlice>) {
+    /// Records a sent ping, whose pong will acknowledge all bytes sent so far. `attached_fragment` is sent in the same frame.
+    pub(super) fn record_ping(
+        &mut self,
+        now: Time,
+        sequence: u64,
+        attached_fragment: Option<MessageByteRange>,
+    ) {
         if self.pending_pings.len() >= PENDING_PINGS_MAX
-            && let Some(oldest) = self.pending_pings.iter().position(|mark| mark.fragment.is_none())
+            && let Some(oldest) =
+                self.pending_pings.iter().position(|ping| ping.attached_fragment.is_none())
         {
             self.pending_pings.remove(oldest);
         }
         self.bytes_at_last_ping = self.sent_bytes;
         let bytes_in_flight = self.sent_bytes - self.acked_bytes;
         let sent_bytes = self.sent_bytes;
-        let ping = SentPing { sequence, sent_at: now, sent_bytes, bytes_in_flight, fragment };
+        let ping =
+            SentPing { sequence, sent_at: now, sent_bytes, bytes_in_flight, attached_fragment };
         self.pending_pings.push_back(ping);
     }
 
     /// Handles the pong for ping `number`, which acknowledges all bytes sent before that ping.
     pub(super) fn acknowledge(&mut self, now: Time, number: u64) {
-        let Some(at) = self.pending_pings.iter().position(|mark| mark.sequence == number) else {
-            return;
-        };
-        self.lost_fragments.extend(self.pending_pings.drain(..at).filter_map(|mark| mark.fragment));
+        let position = self.pending_pings.iter().position(|ping| ping.sequence == number);
+        let Some(at) = position else { return };
+        self.lost_fragments
+            .extend(self.pending_pings.drain(..at).filter_map(|mark| mark.attached_fragment));
         let mark = self.pending_pings.pop_front().expect("found just now");
         self.acked_bytes = mark.sent_bytes;
         self.send_window.acknowledged(now, mark.sent_at, mark.bytes_in_flight);
-        let large = mark.fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
-        if let Some((_, until)) =
-            large.and_then(|part| self.recent_messages.get_mut(&part.0.dedup_key?))
-        {
+        let large = mark.attached_fragment.filter(|part| part.0.bytes.len() >= LARGE_MESSAGE_BYTES);
+        let recent = large.and_then(|part| self.sent_message_dedup.get_mut(&part.0.dedup_key?));
+        if let Some((_, until)) = recent {
             *until = now + Micros(self.election_timeout.0 / 2);
         }
     }
 
     pub(super) fn forget_delivered(&mut self, now: Time) {
-        self.recent_messages
+        self.sent_message_dedup
             .retain(|_, (message, until)| message.strong_count() > 0 || now < *until);
     }
 }
 
-impl MessageSlice {
+impl MessageByteRange {
     /// Returns the message if it is small and unfragmented. Such a message is sent as is, and Raft handles its loss.
     pub(super) fn as_small_message(&self) -> Option<&[u8]> {
         Some(&self.0.bytes[..])

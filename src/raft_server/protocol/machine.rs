@@ -40,7 +40,7 @@ pub(crate) trait RecordSource {
 /// Rebuilds a state machine's state from the records of a snapshot.
 pub(crate) trait RecordSink {
     fn write<'a>(&'a mut self, record: &'a [u8]) -> MaybeAsync<'a, ()>;
-    /// Finishes restoring a state with `commands` applied commands. An on-disk machine switches to that state now.
+    /// Finishes restoring a snapshot that covers `commands` commands. An on-disk state machine switches to it now.
     fn finish(&mut self, commands: u64) -> MaybeAsync<'_, ()>;
     /// Frees the snapshot, whether or not it was finished.
     fn close(&mut self) -> MaybeAsync<'_, ()>;

@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use sunstar_base::{GroupId, Micros, Time, WallTime};
 
 use self::calls::{Callback, Request, RequestBatch};
-use self::context::{AddressValidator, Context, Stopwatch};
+use self::context::{AddressValidator, ClockReader, Context};
 use self::deadline::NEVER;
 use self::frame::{Fragment, Frame, GroupMsg, HostMsg, SenderInfo};
 use self::group::{Group, Importer};
@@ -64,8 +64,8 @@ pub(crate) struct Protocol {
     dirty_groups: BTreeSet<GroupId>,
     /// The groups' deadlines. An item is stale unless its time equals its group's `timer_deadline`.
     timers: BinaryHeap<Reverse<(Time, GroupId)>>,
-    /// For each group that does not run here, a host that sent it Raft messages. That host must be asked before the
-    /// group is created again.
+    /// For each group that does not run here, a host that sent Raft messages for it. The group may thus exist already,
+    /// so that host must be asked before the group is created here.
     member_hints: BTreeMap<GroupId, Address>,
     /// The callers that wait for the host to stop. `Some` once a stop was requested.
     stop_waiters: Option<Vec<Callback<()>>>,
@@ -76,7 +76,7 @@ impl Protocol {
         config: HostConfig,
         detector: Box<dyn FailureDetector>,
         seed: u64,
-        stopwatch: Stopwatch,
+        stopwatch: ClockReader,
         address_rule: AddressValidator,
     ) -> Self {
         Self {
@@ -92,7 +92,7 @@ impl Protocol {
 
     pub(crate) fn begin_turn(&mut self, now: Time, wall: WallTime) {
         (self.context.now, self.context.wall_time) = (now, wall);
-        (self.context.outbox.now, self.context.outbox.pulse.wall_time) = (now, wall);
+        (self.context.outbox.now, self.context.outbox.own_ping_info.wall_time) = (now, wall);
     }
 
     pub(crate) fn take_requests(&mut self, RequestBatch { requests, commands }: &mut RequestBatch) {
@@ -117,7 +117,7 @@ impl Protocol {
                 }
                 Err(error) => done(Err(error)),
             },
-            Request::Import(import, done) => {
+            Request::ImportGroup(import, done) => {
                 let vacant = self.check_can_start(import.group);
                 match vacant.and_then(|id| Ok((id, Importer::new(&mut self.context, *import)?))) {
                     Ok((id, importing)) => {
@@ -126,13 +126,13 @@ impl Protocol {
                     Err(error) => done(Err(error)),
                 }
             }
-            Request::Delete { group, keeps_tombstone, done } => match self.check_can_start(group) {
-                Ok(id) => {
-                    self.insert(id, |context| Group::delete(context, id, keeps_tombstone, done));
+            Request::DeleteGroup { group, keeps_tombstone, on_done } => {
+                match self.check_can_start(group) {
+                    Ok(id) => self.insert(id, |it| Group::delete(it, id, keeps_tombstone, on_done)),
+                    Err(error) => on_done(Err(error)),
                 }
-                Err(error) => done(Err(error)),
-            },
-            Request::Salvage(id, machine, done) => match self.check_can_start(id) {
+            }
+            Request::SalvageGroup(id, machine, done) => match self.check_can_start(id) {
                 Ok(id) => self.insert(id, |context| Group::salvage(context, id, machine, done)),
                 Err(error) => done(Err(error)),
             },
@@ -159,13 +159,13 @@ impl Protocol {
         }
     }
 
-    /// Reports that the records from the last [`Self::take_records`] are durable.
+    /// Reports that the records from the last [`Self::take_log_records`] are durable.
     pub(crate) fn write_completed(&mut self) {
         self.context.journal.write_completed(self.context.now);
     }
 
     pub(crate) fn job_completed(&mut self, id: GroupId, mut report: JobResult) {
-        if let JobResult::Load(loaded @ Ok(None)) = &mut report
+        if let JobResult::LoadGroup(loaded @ Ok(None)) = &mut report
             && let Some(error) = self.address_conflict(id)
         {
             *loaded = Err(Reason::Config(error));
@@ -189,9 +189,9 @@ impl Protocol {
         // Poll the groups that transfer snapshots, because their background jobs may have produced or consumed chunks.
         self.dirty_groups.extend(self.context.transfers.groups());
         loop {
-            while let Some((id, action)) = self.context.journal.take_ready() {
+            while let Some((id, action)) = self.context.journal.pop_ready_action() {
                 if let Some(group) = self.groups.get_mut(&id) {
-                    group.after_write(&mut self.context, action);
+                    group.on_log_written(&mut self.context, action);
                     self.dirty_groups.insert(id);
                 }
             }
@@ -202,12 +202,12 @@ impl Protocol {
     }
 
     /// Takes the records for the next log write, unless a write is already in flight.
-    pub(crate) fn take_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
+    pub(crate) fn take_log_records(&mut self) -> Option<Vec<(GroupId, Record)>> {
         self.context.journal.take_records(self.context.now)
     }
 
     pub(crate) fn take_jobs(&mut self) -> Vec<(GroupId, Job)> {
-        std::mem::take(&mut self.context.jobs)
+        std::mem::take(&mut self.context.jobs_to_start)
     }
 
     pub(crate) fn send_frames(&mut self, mut send: impl FnMut(&Address, Vec<u8>)) {
@@ -279,7 +279,7 @@ impl Protocol {
 
     fn advance_group(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
-        let due = group.advance(&mut self.context);
+        let due = group.process_pending_input(&mut self.context);
         if group.has_stopped() {
             self.groups.remove(&id).expect("found just now").notify_stopped();
             self.context.group_count = self.groups.len();
@@ -306,7 +306,7 @@ impl Protocol {
                 | HostMsg::Uninitialized(_)
                 | HostMsg::GroupInfo(_)
                 | HostMsg::NotRunning => {
-                    self.deliver(&sender, id, message);
+                    self.deliver_to_group(&sender, id, message);
                 }
                 _ if !is_peer => {
                     let SenderInfo { node, address, .. } = sender;
@@ -327,16 +327,15 @@ impl Protocol {
                 }
                 HostMsg::Group { .. } => {
                     self.context.peers.keep_alive(self.context.now, sender.node);
-                    self.deliver(&sender, id, message);
+                    self.deliver_to_group(&sender, id, message);
                 }
             }
         }
     }
 
     fn receive_fragment(&mut self, sender: SenderInfo<'_>, piece: &Fragment<'_>) {
-        let Some(bytes) = self.reassembler.add(self.context.now, sender.boot_id, piece) else {
-            return;
-        };
+        let reassembled = self.reassembler.add(self.context.now, sender.boot_id, piece);
+        let Some(bytes) = reassembled else { return };
         match Frame::decode_messages(&bytes) {
             Ok(mut messages) => {
                 messages.retain(|(_, message)| matches!(message, HostMsg::Group { .. }));
@@ -346,7 +345,7 @@ impl Protocol {
         }
     }
 
-    fn deliver(&mut self, sender: &SenderInfo<'_>, id: GroupId, message: HostMsg<'_>) {
+    fn deliver_to_group(&mut self, sender: &SenderInfo<'_>, id: GroupId, message: HostMsg<'_>) {
         if let Some(group) = self.groups.get_mut(&id) {
             group.receive(&mut self.context, sender, message);
             self.dirty_groups.insert(id);
@@ -363,7 +362,7 @@ impl Protocol {
         let Context { now, journal, outbox, election_timeout, config, .. } = &mut self.context;
         journal.update_health(*now, *election_timeout, is_full);
         let (health, is_slow, node) =
-            (&mut outbox.pulse.health, journal.is_disk_slow(), config.node);
+            (&mut outbox.own_ping_info.health, journal.is_disk_slow(), config.node);
         if (health.is_disk_full, health.is_disk_slow) == (is_full, is_slow) {
             return;
         }
@@ -396,7 +395,7 @@ impl Protocol {
 
     fn dispatch_peer_events(&mut self) {
         for event in self.context.peers.take_events() {
-            self.context.outbox.pulse.health.unreachable_peers =
+            self.context.outbox.own_ping_info.health.unreachable_peers =
                 self.context.peers.unreachable_nodes().collect();
             if let PeerEvent::Down(node) = event {
                 self.context.outbox.reset_link(node);

@@ -25,12 +25,12 @@ pub(super) enum Recipient {
 pub(super) struct Outbox {
     /// The time at the start of this event-loop turn.
     pub now: Time,
-    /// The status that this host sends in pings. Its `sequence` is the last number given to a ping or queued message.
-    pub pulse: PingInfo,
+    /// This host's status, sent in pings. Its `sequence` is the counter that numbers both pings and queued messages.
+    pub own_ping_info: PingInfo,
     election_timeout: Micros,
     frames: FrameBuffers,
     /// The flow control state for each peer that echoes ping sequence numbers.
-    links: BTreeMap<NodeId, Link>,
+    links_by_peer: BTreeMap<NodeId, Link>,
 }
 
 struct FrameBuffers {
@@ -38,27 +38,27 @@ struct FrameBuffers {
     address: Address,
     boot_id: u64,
     /// The outgoing frame that is being filled with messages, for each recipient.
-    open_frames: BTreeMap<Recipient, Vec<u8>>,
+    unfinished_frames: BTreeMap<Recipient, Vec<u8>>,
     full_frames: Vec<(Recipient, Vec<u8>)>,
 }
 
 impl Outbox {
     pub(super) fn new(config: &HostConfig, boot_id: u64) -> Self {
         let (node, address) = (config.node, config.address.clone());
-        let (open_frames, full_frames) = (BTreeMap::new(), Vec::new());
+        let (unfinished_frames, full_frames) = (BTreeMap::new(), Vec::new());
         Self {
             now: Time(0),
             // Start at a random sequence number, so that a late pong from before a restart matches no ping.
-            pulse: PingInfo { sequence: boot_id / 2, ..PingInfo::default() },
+            own_ping_info: PingInfo { sequence: boot_id / 2, ..PingInfo::default() },
             election_timeout: config.election_timeout.into(),
-            frames: FrameBuffers { node, address, boot_id, open_frames, full_frames },
-            links: BTreeMap::new(),
+            frames: FrameBuffers { node, address, boot_id, unfinished_frames, full_frames },
+            links_by_peer: BTreeMap::new(),
         }
     }
 
     pub(super) fn send(&mut self, to: NodeId, group: GroupId, message: &HostMsg<'_>) {
-        let route = queue_for(group, message).zip(self.links.get_mut(&to));
-        let Some(((queue, dedup_key), link)) = route else {
+        let route = queue_for(group, message).zip(self.links_by_peer.get_mut(&to));
+        let Some(((queue_id, dedup_key), link)) = route else {
             return message.encode(group, self.frames.frame_for(Recipient::Node(to)));
         };
         if dedup_key.is_some_and(|dedup_key| link.is_in_flight(self.now, dedup_key)) {
@@ -68,48 +68,49 @@ impl Outbox {
         let start = frame.len();
         message.encode(group, frame);
         if !link.try_send_now(frame.len() - start) {
-            self.pulse.sequence += 1;
+            self.own_ping_info.sequence += 1;
             let bytes = frame.split_off(start);
-            let message_id = self.pulse.sequence;
-            link.enqueue(QueuedMessage { message_id, queue, dedup_key, bytes });
+            let message_id = self.own_ping_info.sequence;
+            link.enqueue(QueuedMessage { message_id, queue_id, dedup_key, bytes });
             frame.shrink_to(2 * start);
         }
     }
 
     pub(super) fn is_in_flight(&self, to: NodeId, subject: DedupKey) -> bool {
-        self.links.get(&to).is_some_and(|link| link.is_in_flight(self.now, subject))
+        self.links_by_peer.get(&to).is_some_and(|link| link.is_in_flight(self.now, subject))
     }
 
     pub(super) fn ping(&mut self, to: NodeId) {
-        let mark = put_ping(&mut self.pulse, self.frames.frame_for(Recipient::Node(to)));
-        if let Some(link) = self.links.get_mut(&to) {
+        let mark = put_ping(&mut self.own_ping_info, self.frames.frame_for(Recipient::Node(to)));
+        if let Some(link) = self.links_by_peer.get_mut(&to) {
             link.record_ping(self.now, mark, None);
             link.forget_delivered(self.now);
         }
     }
 
     pub(super) fn answer_ping(&mut self, to: NodeId, theirs: Option<&PingInfo>) {
-        let info =
-            theirs.map(|theirs| PingInfo { sequence: theirs.sequence, ..self.pulse.clone() });
+        let info = theirs
+            .map(|theirs| PingInfo { sequence: theirs.sequence, ..self.own_ping_info.clone() });
         self.send(to, GroupId(0), &HostMsg::Pong(info));
     }
 
     pub(super) fn handle_pong(&mut self, from: NodeId, theirs: Option<&PingInfo>) {
         if let Some(theirs) = theirs {
-            let link = self.links.entry(from).or_insert_with(|| Link::new(self.election_timeout));
+            let link =
+                self.links_by_peer.entry(from).or_insert_with(|| Link::new(self.election_timeout));
             link.acknowledge(self.now, theirs.sequence);
         } else {
-            self.links.remove(&from);
+            self.links_by_peer.remove(&from);
         }
     }
 
     /// Drops the queued messages for a peer that is down. Raft resynchronizes the peer when it is back.
     pub(super) fn reset_link(&mut self, node: NodeId) {
-        self.links.entry(node).and_modify(|link| *link = Link::new(self.election_timeout));
+        self.links_by_peer.entry(node).and_modify(|link| *link = Link::new(self.election_timeout));
     }
 
     pub(super) fn retain_links(&mut self, is_kept: impl Fn(NodeId) -> bool) {
-        self.links.retain(|&node, _| is_kept(node));
+        self.links_by_peer.retain(|&node, _| is_kept(node));
     }
 
     pub(super) fn send_to_address(&mut self, to: &Address, group: GroupId, message: &HostMsg<'_>) {
@@ -122,34 +123,35 @@ impl Outbox {
     }
 
     pub(super) fn take_frames(&mut self) -> impl Iterator<Item = (Recipient, Vec<u8>)> {
-        let Self { now, pulse, frames, links, .. } = self;
-        for (&node, link) in links {
-            while let Some(part) = link.next_slice() {
+        let Self { now, own_ping_info, frames, links_by_peer, .. } = self;
+        for (&node, link) in links_by_peer {
+            while let Some(part) = link.take_next_sendable_fragment() {
                 let frame = frames.frame_for(Recipient::Node(node));
                 if let Some(message) = part.as_small_message() {
                     frame.extend_from_slice(message);
                 } else {
                     HostMsg::Fragment(part.as_fragment()).encode(GroupId(0), frame);
-                    link.record_ping(*now, put_ping(pulse, frame), Some(part));
+                    link.record_ping(*now, put_ping(own_ping_info, frame), Some(part));
                     frames.finish_frame(&Recipient::Node(node));
                 }
             }
             if link.needs_ping() {
-                let number = put_ping(pulse, frames.frame_for(Recipient::Node(node)));
+                let number = put_ping(own_ping_info, frames.frame_for(Recipient::Node(node)));
                 link.record_ping(*now, number, None);
             }
         }
-        frames.full_frames.drain(..).chain(std::iter::from_fn(|| frames.open_frames.pop_first()))
+        let unfinished = std::iter::from_fn(|| frames.unfinished_frames.pop_first());
+        frames.full_frames.drain(..).chain(unfinished)
     }
 }
 
 impl FrameBuffers {
     /// Returns the frame for the next message to `to`, starting a new one if necessary.
     fn frame_for(&mut self, to: Recipient) -> &mut Vec<u8> {
-        if self.open_frames.get(&to).is_some_and(|frame| frame.len() >= FRAME_FULL_BYTES) {
+        if self.unfinished_frames.get(&to).is_some_and(|frame| frame.len() >= FRAME_FULL_BYTES) {
             self.finish_frame(&to);
         }
-        self.open_frames.entry(to).or_insert_with_key(|to| {
+        self.unfinished_frames.entry(to).or_insert_with_key(|to| {
             let address = self.address.as_str();
             let sender = SenderInfo { node: self.node, boot_id: self.boot_id, address };
             let node = if let Recipient::Node(id) = to { Some(*id) } else { None };
@@ -160,7 +162,7 @@ impl FrameBuffers {
     }
 
     fn finish_frame(&mut self, to: &Recipient) {
-        self.full_frames.extend(self.open_frames.remove_entry(to));
+        self.full_frames.extend(self.unfinished_frames.remove_entry(to));
     }
 }
 
@@ -171,22 +173,23 @@ fn put_ping(ping_info: &mut PingInfo, frame: &mut Vec<u8>) -> u64 {
     ping_info.sequence
 }
 
-/// Returns a message's send queue, or `None` if it bypasses flow control. An empty append is queued too, because it
-/// probes the outcome of earlier appends.
+/// Returns a message's send queue, or `None` if it bypasses flow control. Even an append without entries is queued: it
+/// asks whether the earlier appends have arrived, so it must not overtake them.
 fn queue_for(group: GroupId, msg: &HostMsg<'_>) -> Option<(QueueId, Option<DedupKey>)> {
     match *msg {
-        HostMsg::Group { body: GroupMsg::Chunk { transfer_id, sequence, .. }, .. } => {
-            Some((QueueId::Snapshot(group), Some(DedupKey::Chunk { transfer_id, sequence })))
+        HostMsg::Group { body: GroupMsg::SnapshotChunk { transfer_id, sequence, .. }, .. } => {
+            let key = DedupKey::SnapshotChunk { transfer_id, sequence };
+            Some((QueueId::Snapshot(group), Some(key)))
         }
         HostMsg::Group { body: GroupMsg::Raft { lane, ref message }, .. } => {
-            let (log, term) = (group.with_lane(lane), message.term);
+            let (log_id, term) = (group.with_lane(lane), message.term);
             match &message.body {
                 MessageBody::Append { previous_index, entries, .. } if !entries.is_empty() => {
-                    let key = DedupKey::Entries { log, term, prev_index: *previous_index };
-                    Some((QueueId::Log(log), Some(key)))
+                    let key = DedupKey::AppendEntries { log_id, term, prev_index: *previous_index };
+                    Some((QueueId::RaftLog(log_id), Some(key)))
                 }
                 MessageBody::Append { .. } | MessageBody::Propose { .. } => {
-                    Some((QueueId::Log(log), None))
+                    Some((QueueId::RaftLog(log_id), None))
                 }
                 _ => None,
             }

@@ -7,16 +7,16 @@ use crate::api::error::{Error, Reason};
 
 /// Receives a command's output, as an `Option` of the state machine's `Output`. It runs inside the event loop, so it
 /// may only store the output and wake a task.
-pub(crate) trait OutputSlot {
+pub(crate) trait CommandOutputSink {
     fn fill(&self, output: Result<&mut dyn Any, Error>);
 }
 
 /// Delivers one command's output exactly once. Writes into the caller's result slot, to avoid boxing a callback.
-pub(crate) struct OutputSender(Option<Rc<dyn OutputSlot>>);
+pub(crate) struct OutputSender(Option<Rc<dyn CommandOutputSink>>);
 
 impl OutputSender {
     #[inline]
-    pub(crate) fn new(slot: Rc<dyn OutputSlot>) -> Self {
+    pub(crate) fn new(slot: Rc<dyn CommandOutputSink>) -> Self {
         Self(Some(slot))
     }
 

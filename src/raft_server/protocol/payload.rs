@@ -7,7 +7,7 @@ use super::roster::MembershipChange;
 use crate::api::members::Members;
 
 const KIND_COMMANDS: u8 = 1;
-const KIND_CHANGE: u8 = 2;
+const KIND_MEMBERSHIP_CHANGE: u8 = 2;
 /// The size of a payload's kind byte and `ProposalId`.
 const HEADER_BYTES: usize = 17;
 
@@ -39,7 +39,7 @@ impl PayloadBuf {
 
     pub(super) fn from_change(change: &MembershipChange, expected: Option<&Members>) -> Self {
         let mut bytes = vec![0; HEADER_BYTES];
-        bytes[0] = KIND_CHANGE;
+        bytes[0] = KIND_MEMBERSHIP_CHANGE;
         change.encode(&mut bytes);
         if let Some(members) = expected {
             bytes.put_members(members);
@@ -68,7 +68,7 @@ impl PayloadBuf {
     }
 
     /// Writes the proposal id into the header, and returns the payload.
-    pub(super) fn with_id(&mut self, ticket: ProposalId) -> &[u8] {
+    pub(super) fn set_proposal_id(&mut self, ticket: ProposalId) -> &[u8] {
         self.0[1..9].copy_from_slice(&ticket.proposer_id.to_le_bytes());
         self.0[9..HEADER_BYTES].copy_from_slice(&ticket.attempt.to_le_bytes());
         &self.0
@@ -93,7 +93,9 @@ impl<'a> Payload<'a> {
                 }
                 Ok(Self::Commands(CommandIter(reader)))
             }
-            KIND_CHANGE => MembershipChange::decode(&mut reader).map(Self::MembershipChange),
+            KIND_MEMBERSHIP_CHANGE => {
+                MembershipChange::decode(&mut reader).map(Self::MembershipChange)
+            }
             _ => Err(Malformed::Invalid("kind of entry")),
         }
     }
@@ -106,7 +108,7 @@ impl<'a> Payload<'a> {
     /// Decodes a membership or leader change and its expected current members, which only the leader checks, before
     /// appending.
     pub(super) fn decode_request(payload: &[u8]) -> Option<(MembershipChange, Option<Members>)> {
-        let body = payload.get(HEADER_BYTES..).filter(|_| payload[0] == KIND_CHANGE)?;
+        let body = payload.get(HEADER_BYTES..).filter(|_| payload[0] == KIND_MEMBERSHIP_CHANGE)?;
         let mut reader = Reader(body);
         Some((MembershipChange::decode(&mut reader).ok()?, reader.read_members().ok()))
     }

@@ -14,15 +14,14 @@ use crate::api::members::Address;
 use crate::parts::FailureDetector;
 
 /// How often the peer list is refreshed from the groups' members, in election timeouts. A peer is kept twice as long.
-const TIMEOUTS_PER_KEEP_ALIVE: u64 = 10;
+const KEEP_ALIVE_ELECTION_TIMEOUTS: u64 = 10;
 
 /// A change in a peer's liveness, delivered to all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerEvent {
-    Up {
-        node: NodeId,
-        boot_id: u64,
-    },
+    /// The peer is alive. `boot_id` changes whenever it restarts.
+    Up { node: NodeId, boot_id: u64 },
+    /// The peer no longer counts as alive.
     Down(NodeId),
     /// The connection to the peer broke, so frames may be lost, but the peer still counts as alive.
     ConnectionReset(NodeId),
@@ -41,7 +40,7 @@ pub(super) struct Peers {
     next_keep_alive_at: Time,
     /// The peers that have been down for an election timeout.
     long_down_nodes: Vec<NodeId>,
-    /// Whether `long_down_nodes` or a peer's health has changed, so that leaders must re-evaluate their lanes.
+    /// Whether `long_down_nodes` or a peer's health has changed, so that leaders must reconsider handing over.
     pub health_changed: bool,
 }
 
@@ -130,7 +129,7 @@ impl Peers {
     }
 
     /// Registers a group member's address. A live peer keeps its address, because the member list may be stale.
-    pub(super) fn register(&mut self, now: Time, node: NodeId, address: &Address) {
+    pub(super) fn register_address(&mut self, now: Time, node: NodeId, address: &Address) {
         if node != self.own_id {
             let peer = self.get_or_insert(now, node, address.as_str());
             if !peer.is_up() {
@@ -147,7 +146,8 @@ impl Peers {
             peer.grace_until = now + self.election_timeout;
             self.urgent_pings.push(node);
         }
-        peer.retained_until = now + Micros(2 * TIMEOUTS_PER_KEEP_ALIVE * self.election_timeout.0);
+        peer.retained_until =
+            now + Micros(2 * KEEP_ALIVE_ELECTION_TIMEOUTS * self.election_timeout.0);
     }
 
     /// Records a received frame. Returns whether its sender is the peer that it claims to be.
@@ -195,12 +195,12 @@ impl Peers {
         }
     }
 
-    /// Whether it is time for the groups to call [`keep_alive`](Self::keep_alive), so that their members stay peers.
+    /// Whether the groups must call [`keep_alive`](Self::keep_alive) again, so that their members are not forgotten.
     pub(super) fn is_keep_alive_due(&mut self, now: Time) -> bool {
         let is_due = now >= self.next_keep_alive_at;
         if is_due {
             self.next_keep_alive_at =
-                now + Micros(TIMEOUTS_PER_KEEP_ALIVE * self.election_timeout.0);
+                now + Micros(KEEP_ALIVE_ELECTION_TIMEOUTS * self.election_timeout.0);
         }
         is_due
     }

@@ -1,6 +1,6 @@
-//! A group's metadata: its immutable founding record, and its roster, which log entries change.
+//! A group's metadata: the immutable record of its creation, and its requested membership (the *roster*).
 //!
-//! The roster is the requested membership. The lanes' Raft configurations follow it step by step (`group::membership`).
+//! Log entries change the roster. Each Raft log's configuration then follows it step by step (`group::membership`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,13 @@ use crate::api::machine::MemberChange;
 use crate::api::members::{Address, Members};
 use crate::api::validation::check_member;
 
-/// The incarnation (disk ID) that every member is given. With a listed incarnation, Raft lets an empty learner finish
-/// recovery without a response from every voter, as it must to replace a dead voter. Sharing one value among all disks
-/// is safe for this.
-pub(super) const MEMBER_INCARNATION: Incarnation = Incarnation(1);
+/// The disk ID (incarnation) listed for every member. A learner with an empty disk normally needs a response from every
+/// voter, so it could never replace a dead one. Raft waives that if the configuration lists the learner's disk ID, and
+/// one ID for all disks is safe for this purpose.
+pub(super) const PLACEHOLDER_INCARNATION: Incarnation = Incarnation(1);
 
-/// The first membership version of an imported group. It identifies such groups, because no others reach it.
-pub(super) const IMPORT_GENERATION: u64 = 1 << 48;
+/// The membership version at which an imported group starts. It is so high that it marks the group as imported.
+pub(super) const IMPORTED_ROSTER_VERSION: u64 = 1 << 48;
 
 /// The immutable settings that were fixed when the group was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,11 +34,11 @@ pub(crate) struct FoundingRecord {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Roster {
     /// The membership version, which increases with each change of the members or preferred leaders.
-    pub generation: u64,
+    pub version: u64,
     pub members: Members,
     /// The addresses of removed members that were still in some lane's Raft configuration at the last change.
-    pub leavers: BTreeMap<NodeId, Address>,
-    /// The preferred leader of each lane for which the application has chosen one.
+    pub leaving_members: BTreeMap<NodeId, Address>,
+    /// The leaders that the application prefers, by the number of the group's Raft log (lane) that each should lead.
     pub leaders: BTreeMap<u16, NodeId>,
 }
 
@@ -57,7 +57,7 @@ pub(crate) enum MembershipChange {
 impl FoundingRecord {
     pub(super) fn first_roster(&self) -> Roster {
         let members = self.config.members.clone();
-        Roster { generation: 0, members, leavers: BTreeMap::new(), leaders: BTreeMap::new() }
+        Roster { version: 0, members, leaving_members: BTreeMap::new(), leaders: BTreeMap::new() }
     }
 
     pub(super) fn first_configuration(&self) -> Configuration {
@@ -66,7 +66,7 @@ impl FoundingRecord {
         raft_config(&voters, &members.all().map(|(node, _)| node).collect())
     }
 
-    pub(crate) fn log_ids(&self, group: GroupId) -> impl Iterator<Item = GroupId> + use<> {
+    pub(crate) fn raft_log_ids(&self, group: GroupId) -> impl Iterator<Item = GroupId> + use<> {
         (0..self.config.lanes).map(move |lane| group.with_lane(lane))
     }
 
@@ -96,7 +96,7 @@ pub(super) fn raft_config(voters: &[NodeId], members: &BTreeSet<NodeId>) -> Conf
     Configuration {
         voters: voters.to_vec(),
         learners: members.iter().copied().filter(|node| !voters.contains(node)).collect(),
-        incarnations: members.iter().map(|&node| (node, MEMBER_INCARNATION)).collect(),
+        incarnations: members.iter().map(|&node| (node, PLACEHOLDER_INCARNATION)).collect(),
         ..Configuration::default()
     }
 }
@@ -107,11 +107,12 @@ impl Roster {
     }
 
     pub(super) fn addresses(&self) -> impl Iterator<Item = (NodeId, &Address)> {
-        self.leavers.iter().map(|(&node, address)| (node, address)).chain(self.members.all())
+        let leaving = self.leaving_members.iter().map(|(&node, address)| (node, address));
+        leaving.chain(self.members.all())
     }
 
-    pub(super) fn is_imported(&self) -> bool {
-        self.generation >= IMPORT_GENERATION
+    pub(super) fn is_from_imported_state(&self) -> bool {
+        self.version >= IMPORTED_ROSTER_VERSION
     }
 
     /// Returns the addresses of the voters that `founders` does not list as voters at the same address.
@@ -124,7 +125,7 @@ impl Roster {
         self.members.voters.iter().filter(is_beyond).map(|(_, address)| address)
     }
 
-    /// Returns a lane's preferred leader: a caller's choice, or else a round-robin assignment over the voters.
+    /// Returns who should lead one of the group's logs (`lane`): the user's choice, or else the voters in rotation.
     pub(super) fn preferred_leader(&self, group: GroupId, lane: u16) -> NodeId {
         self.leaders.get(&lane).copied().unwrap_or_else(|| {
             let turn = (group.0 as usize + usize::from(lane)) % self.members.voters.len();
@@ -132,15 +133,15 @@ impl Roster {
         })
     }
 
-    /// Applies a change. `is_in_a_lane` says which former members' addresses are still needed. Returns the notification
-    /// for the state machine, or `None` if the members are unchanged.
+    /// Applies a membership change. A former member's address is kept while one of the group's Raft logs still has that
+    /// member (`is_in_a_lane`). Returns the state machine's notification, or `None` if the members are unchanged.
     pub(super) fn apply(
         &mut self,
         change: &MembershipChange,
         lanes: u16,
         is_in_a_lane: impl Fn(NodeId) -> bool,
     ) -> Result<Option<MemberChange>, ConfigError> {
-        if self.reflects_change(change) {
+        if self.already_includes_change(change) {
             return Ok(None);
         }
         let old = self.members.clone();
@@ -164,14 +165,15 @@ impl Roster {
         members.check()?;
         let leaves =
             |&(node, _): &(NodeId, &Address)| members.address(node).is_none() && is_in_a_lane(node);
-        self.leavers = self.addresses().filter(leaves).map(|(n, at)| (n, at.clone())).collect();
+        self.leaving_members =
+            self.addresses().filter(leaves).map(|(n, at)| (n, at.clone())).collect();
         self.leaders.retain(|_, node| members.voters.contains_key(node));
         let old = std::mem::replace(&mut self.members, members.clone());
-        self.generation += 1;
-        Ok((old != members).then_some(MemberChange { old, new: members, version: self.generation }))
+        self.version += 1;
+        Ok((old != members).then_some(MemberChange { old, new: members, version: self.version }))
     }
 
-    pub(super) fn reflects_change(&self, change: &MembershipChange) -> bool {
+    pub(super) fn already_includes_change(&self, change: &MembershipChange) -> bool {
         match change {
             MembershipChange::SetMembers(members) => self.members == *members,
             MembershipChange::AddVoter(node, address) => {
@@ -187,9 +189,9 @@ impl Roster {
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u64(self.generation);
+        out.put_u64(self.version);
         out.put_members(&self.members);
-        out.put_addresses(&self.leavers);
+        out.put_addresses(&self.leaving_members);
         out.put_u32(length_u32(self.leaders.len()));
         for (&lane, node) in &self.leaders {
             out.put_u16(lane);
@@ -198,10 +200,10 @@ impl Roster {
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (generation, members, leavers) =
+        let (version, members, leaving_members) =
             (reader.u64()?, reader.read_members()?, reader.read_addresses()?);
         let chosen = (0..reader.u32()?).map(|_| Ok((reader.u16()?, reader.read_node()?)));
-        Ok(Self { generation, members, leavers, leaders: chosen.collect::<Result<_, _>>()? })
+        Ok(Self { version, members, leaving_members, leaders: chosen.collect::<Result<_, _>>()? })
     }
 }
 

@@ -14,19 +14,19 @@ use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 
 /// A flag in a record fragment's length, set if the next fragment continues the record.
-const CONTINUED_FLAG: u32 = 1 << 31;
+const RECORD_CONTINUES_FLAG: u32 = 1 << 31;
 const FRAGMENT_HEADER_BYTES: usize = 4;
 
 /// The header version that has a `body_kind` field. Older hosts reject it rather than misread the snapshot.
 const VERSION_WITH_BODY_KIND: u8 = 2;
 
-/// A snapshot's first chunk: the group's metadata, such as its members, at one position in the merged order.
+/// A snapshot's first chunk: the group's members and other metadata, as of the last entry that the snapshot covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotHeader {
-    pub founding: FoundingRecord,
+    pub founding_record: FoundingRecord,
     pub roster: Roster,
     /// The number of commands applied.
-    pub commands: u64,
+    pub command_count: u64,
     pub cut: Cut,
     pub body_kind: SnapshotBodyKind,
 }
@@ -34,18 +34,18 @@ pub(crate) struct SnapshotHeader {
 /// The kind of data that follows a snapshot header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SnapshotBodyKind {
-    /// The state machine's records. After a restart, an on-disk state machine may have applied `extra_commands` more
-    /// commands than the header says.
-    Records { extra_commands: u64 },
+    /// The body holds the state machine's records. They include `commands_beyond_header` commands beyond the header's position,
+    /// because an on-disk state machine can be ahead after a restart.
+    Records { commands_beyond_header: u64 },
     /// No records, because an on-disk machine stores the state itself.
-    StoredByMachine,
+    KeptByOnDiskMachine,
     /// An empty snapshot that marks the group as absent from this host, whatever its logs contain (`group::deletion`).
     Tombstone,
 }
 
 impl SnapshotBodyKind {
     /// A snapshot body with the state at exactly the header's log position: the only kind in format version 1.
-    pub(crate) const PLAIN: Self = Self::Records { extra_commands: 0 };
+    pub(crate) const PLAIN: Self = Self::Records { commands_beyond_header: 0 };
 }
 
 /// A snapshot that is durable.
@@ -64,26 +64,26 @@ impl StoredSnapshot {
 impl SnapshotHeader {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
-        self.founding.encode(&mut out);
+        self.founding_record.encode(&mut out);
         self.roster.encode(&mut out);
-        out.put_u64(self.commands);
+        out.put_u64(self.command_count);
         out.put_bytes(&self.cut.encode());
-        let (kind, extra_commands) = match self.body_kind {
+        let (kind, commands_beyond_header) = match self.body_kind {
             SnapshotBodyKind::PLAIN => return out,
-            SnapshotBodyKind::Records { extra_commands } => (0, extra_commands),
-            SnapshotBodyKind::StoredByMachine => (1, 0),
+            SnapshotBodyKind::Records { commands_beyond_header } => (0, commands_beyond_header),
+            SnapshotBodyKind::KeptByOnDiskMachine => (1, 0),
             SnapshotBodyKind::Tombstone => (2, 0),
         };
         out[0] = VERSION_WITH_BODY_KIND;
         out.push(kind);
-        out.put_u64(extra_commands);
+        out.put_u64(commands_beyond_header);
         out
     }
 
     /// Returns the number of commands applied to the state in the snapshot's records.
-    pub(crate) fn state_command_count(&self) -> u64 {
-        let SnapshotBodyKind::Records { extra_commands } = self.body_kind else { return 0 };
-        self.commands.saturating_add(extra_commands)
+    pub(crate) fn applied_command_count(&self) -> u64 {
+        let SnapshotBodyKind::Records { commands_beyond_header } = self.body_kind else { return 0 };
+        self.command_count.saturating_add(commands_beyond_header)
     }
 
     pub(crate) fn decode(chunk: &[u8]) -> Result<Self, Reason> {
@@ -95,23 +95,23 @@ impl SnapshotHeader {
         if !(VERSION..=VERSION_WITH_BODY_KIND).contains(&version) {
             return Err(Malformed::UnknownVersion(version));
         }
-        let (founding, roster) = (FoundingRecord::decode(reader)?, Roster::decode(reader)?);
-        let commands = reader.u64()?;
+        let (founding_record, roster) = (FoundingRecord::decode(reader)?, Roster::decode(reader)?);
+        let command_count = reader.u64()?;
         let fits = |cut: &Cut| {
             let mut configurations = cut.lanes.values().map(|point| &point.configuration);
-            cut.lanes.keys().copied().eq(founding.log_ids(cut.newest.base()))
+            cut.lanes.keys().copied().eq(founding_record.raft_log_ids(cut.newest.base()))
                 && configurations.all(|it| it.is_empty() || Configuration::decode(it).is_ok())
         };
         let cut = Cut::decode(reader.read_bytes()?).ok().filter(fits);
         let body_kind =
             match if version == VERSION { (0, 0) } else { (reader.u8()?, reader.u64()?) } {
-                (0, extra_commands) => SnapshotBodyKind::Records { extra_commands },
-                (1, _) => SnapshotBodyKind::StoredByMachine,
+                (0, commands_beyond_header) => SnapshotBodyKind::Records { commands_beyond_header },
+                (1, _) => SnapshotBodyKind::KeptByOnDiskMachine,
                 (2, _) => SnapshotBodyKind::Tombstone,
                 _ => return Err(Malformed::Invalid("kind of contents")),
             };
         let cut = cut.ok_or(Malformed::Invalid("cut"))?;
-        Ok(Self { founding, roster, commands, cut, body_kind })
+        Ok(Self { founding_record, roster, command_count, cut, body_kind })
     }
 }
 
@@ -133,7 +133,8 @@ impl RecordPacker {
         let to =
             record.len().min(from + CHUNK_BYTES_MAX - self.chunk.len() - FRAGMENT_HEADER_BYTES);
         let is_continued = to < record.len();
-        self.chunk.put_u32(length_u32(to - from) | if is_continued { CONTINUED_FLAG } else { 0 });
+        self.chunk
+            .put_u32(length_u32(to - from) | if is_continued { RECORD_CONTINUES_FLAG } else { 0 });
         self.chunk.extend_from_slice(&record[from..to]);
         self.current_record = is_continued.then_some((record, to));
         let is_full = self.chunk.len() + FRAGMENT_HEADER_BYTES > CHUNK_BYTES_MAX;
@@ -161,8 +162,8 @@ impl RecordUnpacker {
         while !chunk.is_empty() {
             let mut reader = Reader(chunk);
             let head = reader.u32()?;
-            let (piece, is_last) =
-                (reader.take((head & !CONTINUED_FLAG) as usize)?, head & CONTINUED_FLAG == 0);
+            let piece = reader.take((head & !RECORD_CONTINUES_FLAG) as usize)?;
+            let is_last = head & RECORD_CONTINUES_FLAG == 0;
             *chunk = reader.0;
             if is_last && self.partial_record.is_none() {
                 return Ok(Some(piece.into()));

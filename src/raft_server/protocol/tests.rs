@@ -9,7 +9,8 @@ use sunstar_raft::{Message, MessageBody};
 
 use super::codec::{Malformed, PutFields};
 use super::frame::{
-    ChangeDenial, Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, PingInfo, SenderInfo,
+    Fragment, Frame, GroupInfo, GroupMsg, HostHealth, HostMsg, MembershipDenial, PingInfo,
+    SenderInfo,
 };
 use super::payload::{Payload, PayloadBuf, ProposalId};
 use super::roster::{FoundingRecord, MembershipChange, Roster};
@@ -21,51 +22,52 @@ const GROUP: GroupId = GroupId(5);
 const SENDER: SenderInfo<'static> = SenderInfo { node: NodeId(1), boot_id: 0xAB, address: "a" };
 const PROPOSAL_ID: ProposalId = ProposalId { proposer_id: 0xCD, attempt: 3 };
 
-fn founding_record() -> FoundingRecord {
+fn sample_founding_record() -> FoundingRecord {
     let members = "1=a,learner:2=b".parse().expect("a list");
     FoundingRecord { unique_id: 0xEF, config: InitialConfig { members, lanes: 2 } }
 }
 
 fn sample_roster() -> Roster {
-    let (leavers, chosen) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
-    Roster { generation: 4, members: "1=a".parse().expect("a list"), leavers, leaders: chosen }
+    let (leaving_members, leaders) = ([(NodeId(3), "c".into())].into(), [(1, NodeId(1))].into());
+    Roster { version: 4, members: "1=a".parse().expect("a list"), leaving_members, leaders }
 }
 
 fn sample_header() -> SnapshotHeader {
-    let mut cut = Cut::first(founding_record().log_ids(GROUP));
+    let founding_record = sample_founding_record();
+    let mut cut = Cut::first(founding_record.raft_log_ids(GROUP));
     cut.lanes.get_mut(&GROUP).expect("lane 0").configuration =
-        founding_record().first_configuration().encode();
-    let (founding, roster) = (founding_record(), sample_roster());
-    SnapshotHeader { founding, roster, commands: 6, cut, body_kind: SnapshotBodyKind::PLAIN }
+        founding_record.first_configuration().encode();
+    let body_kind = SnapshotBodyKind::PLAIN;
+    SnapshotHeader { founding_record, roster: sample_roster(), command_count: 6, cut, body_kind }
 }
 
 fn sample_messages() -> Vec<HostMsg<'static>> {
-    let (founding, roster) = (founding_record(), sample_roster());
-    let description = GroupInfo { founding, roster, may_have_voted: true, has_converged: false };
+    let (founding_record, roster) = (sample_founding_record(), sample_roster());
+    let info = GroupInfo { founding_record, roster, may_have_voted: true, has_converged: false };
     let message =
         Message { from: NodeId(1), to: NodeId(2), term: Term(3), body: MessageBody::WhoLeads };
     let words = [
         GroupMsg::Raft { lane: 1, message },
-        GroupMsg::AdvanceLane { lane: 1, timestamp: WallTime(7) },
+        GroupMsg::AdvanceLane { lane: 1, target_timestamp: WallTime(7) },
         GroupMsg::SnapshotOffer { lane: 1, lane_index: Index(7), merged_index: Index(8) },
         GroupMsg::FetchChunk { transfer_id: 7, sequence: 8 },
-        GroupMsg::Chunk { transfer_id: 7, sequence: 8, bytes: b"xy" },
+        GroupMsg::SnapshotChunk { transfer_id: 7, sequence: 8, bytes: b"xy" },
     ];
     let plain = [
         HostMsg::Ping(None),
         HostMsg::Pong(None),
-        HostMsg::Discover { join: true },
+        HostMsg::Discover { wants_to_join: true },
         HostMsg::Uninitialized(None),
-        HostMsg::Uninitialized(Some(founding_record().config)),
-        HostMsg::GroupInfo(Box::new(description)),
+        HostMsg::Uninitialized(Some(sample_founding_record().config)),
+        HostMsg::GroupInfo(Box::new(info)),
         HostMsg::NotRunning,
     ];
-    plain.into_iter().chain(words.map(|body| HostMsg::Group { identity: 0xEF, body })).collect()
+    plain.into_iter().chain(words.map(|body| HostMsg::Group { unique_id: 0xEF, body })).collect()
 }
 
 fn sample_changes() -> [MembershipChange; 6] {
     [
-        MembershipChange::SetMembers(founding_record().config.members),
+        MembershipChange::SetMembers(sample_founding_record().config.members),
         MembershipChange::AddVoter(NodeId(2), "b".into()),
         MembershipChange::AddLearner(NodeId(2), "b".into()),
         MembershipChange::AdmitJoiner(NodeId(2), "b".into()),
@@ -89,7 +91,7 @@ fn sample_payloads() -> Vec<Vec<u8>> {
     commands.push(b"");
     let changes = sample_changes().map(|change| PayloadBuf::from_change(&change, None));
     let payloads = changes.into_iter().chain([commands]);
-    payloads.map(|mut payload| payload.with_id(PROPOSAL_ID).to_vec()).collect()
+    payloads.map(|mut payload| payload.set_proposal_id(PROPOSAL_ID).to_vec()).collect()
 }
 
 fn hex_dump(bytes: &[u8]) -> String {
@@ -150,19 +152,19 @@ fn later_encodings_are_stable() {
     let health =
         HostHealth { is_disk_full: true, is_disk_slow: false, unreachable_peers: vec![NodeId(3)] };
     let members = sample_roster().members;
-    let denied = |denial| GroupMsg::Denied { proposal: PROPOSAL_ID, denial };
+    let denied = |denial| GroupMsg::ChangeDenied { proposal_id: PROPOSAL_ID, denial };
     let words = [
         GroupMsg::ChunkPending { transfer_id: 7 },
-        denied(ChangeDenial::Veto("no".to_owned())),
-        denied(ChangeDenial::MembersDiffer(members.clone())),
-        GroupMsg::FetchProgress { transfer_id: 7, chunks: 8 },
+        denied(MembershipDenial::Veto("no".to_owned())),
+        denied(MembershipDenial::MembersDiffer(members.clone())),
+        GroupMsg::FetchProgress { transfer_id: 7, chunk_count: 8 },
     ];
     let plain = [
         HostMsg::Ping(Some(PingInfo { sequence: 7, wall_time: WallTime(8), health })),
         HostMsg::Fragment(Fragment { message_id: 7, length: 9, offset: 4, bytes: b"xy" }),
     ];
     let mut lines = String::new();
-    let for_group = words.map(|body| HostMsg::Group { identity: 0xEF, body });
+    let for_group = words.map(|body| HostMsg::Group { unique_id: 0xEF, body });
     for message in plain.into_iter().chain(for_group) {
         let mut bytes = Vec::new();
         message.encode(GROUP, &mut bytes);
@@ -170,8 +172,8 @@ fn later_encodings_are_stable() {
         lines += &hex_dump(&bytes);
     }
     for body_kind in [
-        SnapshotBodyKind::Records { extra_commands: 7 },
-        SnapshotBodyKind::StoredByMachine,
+        SnapshotBodyKind::Records { commands_beyond_header: 7 },
+        SnapshotBodyKind::KeptByOnDiskMachine,
         SnapshotBodyKind::Tombstone,
     ] {
         let bytes = SnapshotHeader { body_kind, ..sample_header() }.encode();

@@ -119,8 +119,8 @@ impl<M: StateMachine<Output: SessionOutput>> StateMachine for Sessions<M> {
     }
 }
 
-/// Encodes a session row as a snapshot record. An empty key marks a record of the wrapped state machine that happens to
-/// start with `SESSION_PREFIX`.
+/// Encodes a row of the session table as a snapshot record. An empty `key` is an escape: `value` is then one of the
+/// user's own records, which happens to start with `SESSION_PREFIX`.
 fn encode_row(key: &[u8], value: &[u8]) -> Vec<u8> {
     let mut record = SESSION_PREFIX.to_vec();
     record.put_bytes(key);

@@ -25,7 +25,7 @@ pub(super) type RowKey = (Session, Option<u64>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SessionTable {
     sessions: BTreeMap<Session, SessionState>,
-    outputs: BTreeMap<(Session, u64), Rc<[u8]>>,
+    cached_outputs: BTreeMap<(Session, u64), Rc<[u8]>>,
     by_expiry: BTreeSet<(u64, Session)>,
     by_last_use: BTreeSet<(u64, Session)>,
     bytes: usize,
@@ -105,16 +105,15 @@ impl SessionTable {
         if ahead >= PENDING_REQUESTS_MAX {
             return Err(SessionError::TooFarAhead);
         }
-        let output = self.outputs.get(&(session, sequence));
+        let output = self.cached_outputs.get(&(session, sequence));
         output.map(|bytes| O::decode(bytes).ok_or(SessionError::Unreadable)).transpose()
     }
 
     /// Evicts `session` if the table is full and the session alone uses more than half of it.
     fn evict_if_oversized(&mut self, session: Session) {
-        let outputs = || self.outputs.range((session, 0)..=(session, u64::MAX));
-        if self.bytes > TABLE_BYTES_MAX
-            && outputs().map(|(_, output)| output.len()).sum::<usize>() > TABLE_BYTES_MAX / 2
-        {
+        let outputs = || self.cached_outputs.range((session, 0)..=(session, u64::MAX));
+        let output_bytes = || outputs().map(|(_, output)| output.len()).sum::<usize>();
+        if self.bytes > TABLE_BYTES_MAX && output_bytes() > TABLE_BYTES_MAX / 2 {
             self.close(session);
         }
     }
@@ -126,7 +125,8 @@ impl SessionTable {
 
     /// Discards a session's oldest cached outputs while `is_old` accepts their sequence numbers.
     fn forget_outputs(&mut self, session: Session, is_old: impl Fn(u64) -> bool) {
-        while let Some((&key, _)) = self.outputs.range((session, 0)..=(session, u64::MAX)).next()
+        while let Some((&key, _)) =
+            self.cached_outputs.range((session, 0)..=(session, u64::MAX)).next()
             && is_old(key.1)
         {
             self.set_output(key, None);
@@ -150,10 +150,10 @@ impl SessionTable {
     }
 
     fn set_output(&mut self, key: (Session, u64), output: Option<Rc<[u8]>>) {
-        self.bytes -= self.outputs.remove(&key).map_or(0, |old| ROW_OVERHEAD + old.len());
+        self.bytes -= self.cached_outputs.remove(&key).map_or(0, |old| ROW_OVERHEAD + old.len());
         if let Some(new) = output {
             self.bytes += ROW_OVERHEAD + new.len();
-            self.outputs.insert(key, new);
+            self.cached_outputs.insert(key, new);
         }
         self.mark_changed((key.0, Some(key.1)));
     }
@@ -165,7 +165,8 @@ impl SessionTable {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = RowKey> {
-        let outputs = self.outputs.keys().map(|&(session, sequence)| (session, Some(sequence)));
+        let outputs =
+            self.cached_outputs.keys().map(|&(session, sequence)| (session, Some(sequence)));
         self.sessions.keys().map(|&session| (session, None)).chain(outputs)
     }
 
@@ -174,7 +175,7 @@ impl SessionTable {
         let mut key = session.to_bytes().to_vec();
         let value = if let Some(sequence) = sequence {
             key.extend(sequence.to_le_bytes());
-            self.outputs.get(&(session, sequence)).map(|output| output.to_vec())
+            self.cached_outputs.get(&(session, sequence)).map(|output| output.to_vec())
         } else {
             self.sessions.get(&session).map(|it| {
                 [it.timeout.0, it.used_at, it.oldest_pending].map(u64::to_le_bytes).concat()

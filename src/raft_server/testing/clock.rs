@@ -12,9 +12,9 @@ use crate::parts::Clock;
 /// The date at which every simulation begins: 2030-01-01.
 const START_DATE: WallTime = WallTime(1_893_456_000_000_000);
 /// The rate of a perfect clock, in thousandths.
-const NOMINAL_RATE: u64 = 1000;
+const NOMINAL_RATE_PER_MILLE: u64 = 1000;
 const DRIFT_MAX: u64 = 5;
-/// The number of consecutive expired deadlines after which a host is considered to be spinning.
+/// How many times in a row a host may sleep until a time already past, before that counts as a busy loop.
 const EXPIRED_SLEEPS_MAX: u32 = 20_000;
 
 /// A [`Clock`] on virtual time. Each has its own origin, runs up to 0.5 % fast or slow, and starts with a wall time up
@@ -28,7 +28,7 @@ struct ClockState {
     monotonic_origin: u64,
     rate_per_mille: u64,
     /// The wall clock's offset from true time, in microseconds.
-    wall_offset: Cell<i64>,
+    wall_clock_offset_us: Cell<i64>,
     expired_sleep_count: Cell<u32>,
 }
 
@@ -37,8 +37,9 @@ impl VirtualClock {
     pub fn new(simulation: &Simulation) -> Self {
         Self(Rc::new(ClockState {
             monotonic_origin: simulation.random(1 << 40),
-            rate_per_mille: NOMINAL_RATE - DRIFT_MAX + simulation.random(2 * DRIFT_MAX + 1),
-            wall_offset: Cell::new(-simulation.random(20_000).cast_signed()),
+            rate_per_mille: NOMINAL_RATE_PER_MILLE - DRIFT_MAX
+                + simulation.random(2 * DRIFT_MAX + 1),
+            wall_clock_offset_us: Cell::new(-simulation.random(20_000).cast_signed()),
             expired_sleep_count: Cell::new(0),
             simulation: simulation.clone(),
         }))
@@ -46,21 +47,19 @@ impl VirtualClock {
 
     /// Sets the wall clock's offset from true time, in milliseconds. The monotonic time does not jump.
     pub fn set_skew_millis(&self, millis: i64) {
-        self.0.wall_offset.set(millis.saturating_mul(1000));
+        self.0.wall_clock_offset_us.set(millis.saturating_mul(1000));
     }
 }
 
 impl Clock for VirtualClock {
     fn now(&self) -> Time {
-        Time(
-            self.0.monotonic_origin
-                + self.0.simulation.now().0 * self.0.rate_per_mille / NOMINAL_RATE,
-        )
+        let scaled = self.0.simulation.now().0 * self.0.rate_per_mille;
+        Time(self.0.monotonic_origin + scaled / NOMINAL_RATE_PER_MILLE)
     }
 
     fn wall(&self) -> WallTime {
         let true_time = START_DATE.0 + self.0.simulation.now().0;
-        WallTime(true_time.saturating_add_signed(self.0.wall_offset.get()))
+        WallTime(true_time.saturating_add_signed(self.0.wall_clock_offset_us.get()))
     }
 
     fn sleep_until(&self, deadline: Time) -> impl Future<Output = ()> {
@@ -69,9 +68,8 @@ impl Clock for VirtualClock {
         } = &*self.0;
         if deadline > self.now() {
             expired_sleep_count.set(0);
-            let at = (deadline.0 - monotonic_origin)
-                .saturating_mul(NOMINAL_RATE)
-                .div_ceil(*rate_per_mille);
+            let elapsed = deadline.0 - monotonic_origin;
+            let at = elapsed.saturating_mul(NOMINAL_RATE_PER_MILLE).div_ceil(*rate_per_mille);
             return simulation.sleep_until(Time(at));
         }
         if expired_sleep_count.replace(expired_sleep_count.get() + 1) > EXPIRED_SLEEPS_MAX {

@@ -10,7 +10,7 @@ use sunstar_base::{GroupId, NodeId};
 
 use super::clock::VirtualClock;
 use super::disk::Disk;
-use super::history::{AppliedHistory, RecordingMachine};
+use super::history::{AppliedCommandHistory, RecordingMachine};
 use super::network::Network;
 use super::simulation::{Simulation, Sleep, Task};
 use crate::api::config::{GroupConfig, HostConfig};
@@ -20,7 +20,7 @@ use crate::api::machine::{BoxError, Replicated, StateMachine};
 use crate::api::members::{Address, Members};
 use crate::driver::host::Host;
 use crate::driver::server::Server;
-use crate::driver::shared_machine::SharedMachine;
+use crate::driver::shared_machine::SharedStateMachine;
 use crate::parts::{Parts, TimeoutDetector};
 
 /// The polling interval of a caller that waits for a server.
@@ -34,7 +34,7 @@ pub struct ClusterConfig {
     pub seed: u64,
     /// The number of hosts that found the group. Their IDs count from 1.
     pub voters: u64,
-    /// The number of lanes. Defaults to 1.
+    /// The number of parallel Raft logs (lanes) in the group. Defaults to 1.
     pub lanes: u16,
     /// The group's ID. Defaults to 0.
     pub group: GroupId,
@@ -65,14 +65,14 @@ pub struct Cluster<M> {
 }
 
 /// Opens the state machine on the disk with this number.
-type OpenMachine<M> = Box<dyn Fn(u64) -> Result<SharedMachine<M>, Reason>>;
+type StateMachineFactory<M> = Box<dyn Fn(u64) -> Result<SharedStateMachine<M>, Reason>>;
 
 pub(super) struct ClusterState<M> {
     pub config: ClusterConfig,
-    pub open_machine: OpenMachine<M>,
+    pub state_machine_factory: StateMachineFactory<M>,
     pub network: Network,
     pub hosts: RefCell<BTreeMap<NodeId, SimHost<M>>>,
-    pub history: Rc<RefCell<AppliedHistory>>,
+    pub history: Rc<RefCell<AppliedCommandHistory>>,
     /// The tasks that cause faults, and that end them.
     pub fault_tasks: RefCell<Vec<Task<()>>>,
 }
@@ -85,7 +85,7 @@ pub(super) struct SimHost<M> {
     /// Whether the host was shut down permanently.
     pub is_retired: bool,
     /// Whether the host started with an empty disk (initially or after a wipe), and may not be able to vote yet.
-    pub is_blank: bool,
+    pub had_empty_disk: bool,
 }
 
 /// One run of a simulated host, from start to crash.
@@ -96,7 +96,7 @@ pub(super) struct HostProcess<M> {
     /// The task that starts the server and waits for it to stop.
     supervisor: Task<()>,
     pub server: Option<Server<M>>,
-    pub outcome: Option<Result<(), Error>>,
+    pub exit_result: Option<Result<(), Error>>,
 }
 
 fn host_address(node: NodeId) -> Address {
@@ -117,13 +117,14 @@ impl<M: StateMachine> Cluster<M> {
         let make_empty = Rc::new(make_empty);
         let open = move |_| {
             let make_empty = make_empty.clone();
-            Ok(SharedMachine::from_memory_machine(move || make_empty()))
+            Ok(SharedStateMachine::from_memory_machine(move || make_empty()))
         };
         Self::bootstrap(Simulation::new(config.seed), config, Box::new(open))
     }
 
     pub(super) fn empty_machine(&self) -> M {
-        let state = (self.shared.open_machine)(0).expect("a machine in memory opens").state;
+        let state =
+            (self.shared.state_machine_factory)(0).expect("a machine in memory opens").state;
         Rc::into_inner(state).expect("no server shares it").into_inner()
     }
 }
@@ -143,7 +144,7 @@ impl<D: DiskStateMachine> Cluster<OnDisk<D>> {
     ) -> Self {
         let simulation = Simulation::new(config.seed);
         let clone = simulation.clone();
-        let open = move |disk| SharedMachine::from_disk_machine(open(&clone, disk));
+        let open = move |disk| SharedStateMachine::from_disk_machine(open(&clone, disk));
         Self::bootstrap(simulation, config, Box::new(open))
     }
 }
@@ -152,7 +153,7 @@ impl<M: Replicated> Cluster<M> {
     fn bootstrap(
         simulation: Simulation,
         config: ClusterConfig,
-        open_machine: OpenMachine<M>,
+        state_machine_factory: StateMachineFactory<M>,
     ) -> Self {
         let founders = (1..=config.voters).map(NodeId);
         let members = Members::new(founders.clone().map(|node| (node, host_address(node))));
@@ -160,7 +161,7 @@ impl<M: Replicated> Cluster<M> {
         group.check().unwrap_or_else(|error| simulation.fail(error));
         let shared = Rc::new(ClusterState {
             config,
-            open_machine,
+            state_machine_factory,
             network: Network::new(&simulation),
             hosts: RefCell::default(),
             history: Rc::default(),
@@ -169,7 +170,7 @@ impl<M: Replicated> Cluster<M> {
         let cluster = Self { simulation, shared };
         for node in founders {
             cluster.add_host_with(group.clone());
-            cluster.sim_host(node).is_blank = true;
+            cluster.sim_host(node).had_empty_disk = true;
         }
         cluster
     }
@@ -257,7 +258,7 @@ impl<M: Replicated> Cluster<M> {
         self.sleep(Duration::from_micros(100 + self.random(400))).await;
         loop {
             let running = self.nodes().into_iter().filter_map(|node| self.running_server(node));
-            if let Some(server) = self.simulation.choose(running.collect()) {
+            if let Some(server) = self.simulation.pick_random(running.collect()) {
                 return server;
             }
             self.assert_no_failure();
@@ -276,7 +277,8 @@ impl<M: Replicated> Cluster<M> {
     /// The failure that stopped it.
     pub async fn stopped(&self, node: NodeId) -> Result<(), Error> {
         loop {
-            let outcome = self.sim_host(node).process.as_ref().and_then(|it| it.outcome.clone());
+            let outcome =
+                self.sim_host(node).process.as_ref().and_then(|it| it.exit_result.clone());
             if let Some(outcome) = outcome {
                 return outcome;
             }
@@ -303,10 +305,11 @@ impl<M: Replicated> Cluster<M> {
         let transport = self.network().bind(&config.address);
         let parts = Parts::new(sim_host.disk.open(), transport, detector, clock.clone());
         let (host, work) = Host::new(config, parts).unwrap_or_else(|it| self.simulation.fail(it));
-        let supervisor = self.spawn(self.clone().supervise(host.clone(), sim_host.group.clone()));
+        let supervisor = self
+            .spawn(self.clone().run_server_and_record_exit(host.clone(), sim_host.group.clone()));
         let task = self.spawn(work);
         sim_host.process =
-            Some(HostProcess { host, clock, task, supervisor, server: None, outcome: None });
+            Some(HostProcess { host, clock, task, supervisor, server: None, exit_result: None });
         sim_host.is_retired = false;
     }
 
@@ -321,7 +324,7 @@ impl<M: Replicated> Cluster<M> {
         self.crash(node);
         let mut host = self.sim_host(node);
         host.disk.wipe();
-        host.is_blank = true;
+        host.had_empty_disk = true;
     }
 
     /// Kills a host for good: neither the faults nor [`check`](Self::check) restart it or wait for it.
@@ -365,11 +368,11 @@ impl<M: Replicated> Cluster<M> {
         self.add_host_with(GroupConfig::join::<Address>(self.shared.config.group, []))
     }
 
-    /// Starts a new host with the next ID and this configuration of the group, such as one with a contact.
+    /// Starts a new host with the next node ID. `group` configures its server, for example to join through a member.
     pub fn add_host_with(&self, group: GroupConfig) -> NodeId {
         let node = NodeId(self.shared.hosts.borrow().len() as u64 + 1);
         let disk = Disk::new(&self.simulation);
-        let host = SimHost { disk, group, process: None, is_retired: false, is_blank: false };
+        let host = SimHost { disk, group, process: None, is_retired: false, had_empty_disk: false };
         self.shared.hosts.borrow_mut().insert(node, host);
         self.restart(node);
         node
@@ -391,19 +394,20 @@ impl<M: Replicated> Cluster<M> {
         }
     }
 
-    /// Starts the server and records how it stops. A crash cancels this task, so it never updates a later process.
-    async fn supervise(self, host: Host, group: GroupConfig) {
+    /// Starts the server and records how it stops. A simulated crash cancels this task, so it cannot overwrite the
+    /// state of the restarted process.
+    async fn run_server_and_record_exit(self, host: Host, group: GroupConfig) {
         let (node, history) = (host.node(), self.shared.history.clone());
-        let observe = |SharedMachine { state, machine }| SharedMachine {
+        let observe = |SharedStateMachine { state, machine }| SharedStateMachine {
             state,
             machine: Rc::new(RecordingMachine { machine, history }),
         };
         let set = |server, outcome| {
             let mut sim_host = self.sim_host(node);
             let process = sim_host.process.as_mut().expect("it runs");
-            (process.server, process.outcome) = (server, outcome);
+            (process.server, process.exit_result) = (server, outcome);
         };
-        let machine = (self.shared.open_machine)(self.disk(node).id()).map(observe);
+        let machine = (self.shared.state_machine_factory)(self.disk(node).id()).map(observe);
         let outcome = match host.start_with_machine(group, machine).await {
             Ok(server) => {
                 set(Some(server.clone()), None);

@@ -16,7 +16,7 @@ use crate::parts::{
     StoredLog,
 };
 
-const RESERVE_BYTES: usize = 16 << 20;
+const FULL_DISK_RESERVE_BYTES: usize = 16 << 20;
 
 /// One host's simulated disk, which survives the host's crashes. Clones share the same disk.
 #[derive(Clone)]
@@ -31,10 +31,10 @@ struct DiskState {
     id: Cell<u64>,
     is_open: Cell<bool>,
     is_hung: Cell<bool>,
-    /// The remaining reserved bytes for entries while the disk is full. `None` otherwise.
+    /// While the disk is simulated as full, how many more bytes of entries it still accepts. `None` if it is not full.
     reserve_bytes: Cell<Option<usize>>,
     fail_log_writes: Cell<bool>,
-    fails_snapshots: Cell<bool>,
+    fail_snapshots: Cell<bool>,
 }
 
 struct Snapshot {
@@ -75,7 +75,7 @@ impl Disk {
             is_hung: Cell::new(false),
             reserve_bytes: Cell::new(None),
             fail_log_writes: Cell::new(false),
-            fails_snapshots: Cell::new(false),
+            fail_snapshots: Cell::new(false),
         }))
     }
 
@@ -129,7 +129,7 @@ impl Disk {
 
     /// Fills the disk, or frees it. On a full disk snapshots fail, and the logs take 16 MiB more before their writes wait.
     pub fn set_full(&self, is_full: bool) {
-        self.0.reserve_bytes.set(is_full.then_some(RESERVE_BYTES));
+        self.0.reserve_bytes.set(is_full.then_some(FULL_DISK_RESERVE_BYTES));
     }
 
     /// Sets whether log writes fail. A failed log write stops the host.
@@ -139,7 +139,7 @@ impl Disk {
 
     /// Sets whether snapshot writes fail. The servers keep running without new snapshots.
     pub fn fail_snapshots(&self, fails: bool) {
-        self.0.fails_snapshots.set(fails);
+        self.0.fail_snapshots.set(fails);
     }
 
     /// Makes the end of a group's present snapshot unreadable.
@@ -162,7 +162,7 @@ impl Disk {
         Rc::strong_count(&self.0)
     }
 
-    /// Whether the disk holds a member of `group` that can vote in all lanes after a restart.
+    /// Whether a member of `group` that restarts from this disk could vote in each of the group's Raft logs.
     pub(crate) fn has_voting_state(&self, group: GroupId) -> bool {
         let logs = self.0.logs.borrow();
         let own = logs.iter().filter(|(log, _)| log.base() == group);
@@ -185,7 +185,7 @@ impl Disk {
 
     async fn write_snapshot(&self) -> Result<(), StorageError> {
         self.simulate_latency().await;
-        if self.0.fails_snapshots.get() || self.0.reserve_bytes.get().is_some() {
+        if self.0.fail_snapshots.get() || self.0.reserve_bytes.get().is_some() {
             Err(disk_full_error("write a snapshot"))
         } else {
             Ok(())

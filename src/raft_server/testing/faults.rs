@@ -33,7 +33,7 @@ pub struct Faults {
     pub bad_network: bool,
     /// A disk is slow, hangs or is full, or its writes fail.
     pub bad_disks: bool,
-    /// A host restarts with an empty disk. That needs three voters, and waits until the last such host has recovered.
+    /// Restarts hosts with an empty disk, but only with three or more voters, and after the last one has recovered.
     pub lost_disks: bool,
     /// A host's wall clock jumps by up to a minute, forwards or backwards.
     pub clock_jumps: bool,
@@ -88,8 +88,8 @@ impl<M: Replicated> Cluster<M> {
             loop {
                 cluster.sleep(cluster.random_duration(2)).await;
                 cluster.restart_stopped();
-                let inject = cluster.simulation.choose(faults.injectors());
-                let node = cluster.simulation.choose(cluster.nodes());
+                let inject = cluster.simulation.pick_random(faults.injectors());
+                let node = cluster.simulation.pick_random(cluster.nodes());
                 if let (Some(inject), Some(node)) = (inject, node) {
                     inject(&cluster, node);
                 }
@@ -115,7 +115,8 @@ impl<M: Replicated> Cluster<M> {
     /// damage, which means a bug or damage that the test caused.
     pub(super) fn restart_stopped(&self) {
         for node in self.nodes() {
-            let outcome = self.sim_host(node).process.as_ref().and_then(|it| it.outcome.clone());
+            let outcome =
+                self.sim_host(node).process.as_ref().and_then(|it| it.exit_result.clone());
             match outcome.as_ref().map(|outcome| outcome.as_ref().map_err(Error::reason)) {
                 None => {}
                 Some(
@@ -160,7 +161,7 @@ impl<M: Replicated> Cluster<M> {
     }
 
     fn inject_bad_network(&self, _: NodeId) {
-        let percent = || self.simulation.choose(vec![0, 2, 10, 30]).unwrap_or_default();
+        let percent = || self.simulation.pick_random(vec![0, 2, 10, 30]).unwrap_or_default();
         self.network().set_conditions(Conditions {
             latency: Duration::ZERO..=self.random_duration(1) / 10,
             bytes_per_second: self.simulation.chance(30).then(|| 20_000 << self.random(8)),
@@ -187,9 +188,9 @@ impl<M: Replicated> Cluster<M> {
         let config = &self.shared.config;
         let mut is_survivable = config.voters >= VOTERS_MIN;
         for (&other, host) in self.shared.hosts.borrow_mut().iter_mut() {
-            host.is_blank &= !host.disk.has_voting_state(config.group);
+            host.had_empty_disk &= !host.disk.has_voting_state(config.group);
             // A voter that has lost its disk needs a response from every other voter to recover.
-            is_survivable &= other == node || !(host.is_blank || host.is_retired);
+            is_survivable &= other == node || !(host.had_empty_disk || host.is_retired);
         }
         if is_survivable && self.disk(node).has_voting_state(config.group) {
             self.wipe(node);
@@ -206,8 +207,8 @@ impl<M: Replicated> Cluster<M> {
     }
 
     fn inject_leader_transfer(&self, node: NodeId) {
-        let lane = self.simulation.choose((0..self.shared.config.lanes).collect());
-        let to = self.simulation.choose(self.nodes());
+        let lane = self.simulation.pick_random((0..self.shared.config.lanes).collect());
+        let to = self.simulation.pick_random(self.nodes());
         if let (Some(server), Some(lane), Some(to)) = (self.running_server(node), lane, to) {
             drop(server.transfer_lane(lane, to));
         }

@@ -16,7 +16,7 @@ use crate::driver::server::Server;
 /// The most positions in a command history at which a snapshot round trip is tested.
 const SNAPSHOT_CHECKS_MAX: usize = 64;
 /// The number of election timeouts within which a group without faults must converge.
-const SETTLE_TIMEOUT_FACTOR: u32 = 120;
+const CONVERGE_ELECTION_TIMEOUTS: u32 = 120;
 const SHOWN_STATE_CHARS_MAX: usize = 2000;
 
 impl<M: StateMachine> Cluster<M> {
@@ -33,7 +33,7 @@ impl<M: StateMachine> Cluster<M> {
     where
         M: PartialEq + Debug,
     {
-        self.check_with_diff(&|one, other| {
+        self.assert_replica_states_match(&|one, other| {
             (one != other).then(|| [truncated_debug(one), truncated_debug(other)])
         })
     }
@@ -44,14 +44,14 @@ impl<M: StateMachine> Cluster<M> {
     /// # Panics
     /// As [`check`](Self::check).
     pub fn check_by<V: PartialEq + Debug>(&self, view: impl Fn(&M) -> V) -> M {
-        self.check_with_diff(&|one, other| {
+        self.assert_replica_states_match(&|one, other| {
             let (one, other) = (view(one), view(other));
             (one != other).then(|| [truncated_debug(&one), truncated_debug(&other)])
         })
     }
 
     /// Runs the end-of-test comparison of states. `differ` formats two states if they differ.
-    fn check_with_diff(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
+    fn assert_replica_states_match(&self, differ: &dyn Fn(&M, &M) -> Option<[String; 2]>) -> M {
         let compare = |one: &M, other: &M, message: &dyn Display| {
             if let Some([one, other]) = differ(one, other) {
                 self.simulation
@@ -79,7 +79,7 @@ impl<M: StateMachine> Cluster<M> {
     fn replay_history(&self, compare: &dyn Fn(&M, &M, &dyn Display)) -> M {
         let (make_empty, history) = (|| self.empty_machine(), self.shared.history.borrow());
         let change_after = |machine: &mut M, commands| {
-            for (_, change) in history.changes.range((commands, 0)..(commands + 1, 0)) {
+            for (_, change) in history.membership_changes.range((commands, 0)..(commands + 1, 0)) {
                 machine.members_changed(change);
             }
         };
@@ -95,7 +95,7 @@ impl<M: StateMachine> Cluster<M> {
         change_after(&mut behind, 0);
         let batches = history.commands.chunks(history.commands.len() / SNAPSHOT_CHECKS_MAX + 1);
         for batch in batches.chain([&[][..]]) {
-            // As in a server, the machine keeps applying commands while its snapshot is read.
+            // Apply more commands between taking the snapshot and reading it, as a real server would.
             let (records, mut restored) = (ahead.snapshot(), make_empty());
             apply(&mut ahead, batch);
             let snapshot = format!("the snapshot after {count} commands");
@@ -135,7 +135,7 @@ impl<M: Replicated> Cluster<M> {
                 self.sleep(10 * POLL_INTERVAL).await;
             }
         };
-        let patience = self.shared.config.host.election_timeout * SETTLE_TIMEOUT_FACTOR;
+        let patience = self.shared.config.host.election_timeout * CONVERGE_ELECTION_TIMEOUTS;
         if let Some(servers) = future::or(settled, self.sleep_then_none(patience)).await {
             return servers;
         }

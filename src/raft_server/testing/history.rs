@@ -11,11 +11,11 @@ use crate::protocol::machine::{Machine, RecordSink, RecordSource};
 use crate::protocol::output::OutputSender;
 
 #[derive(Default)]
-pub(super) struct AppliedHistory {
+pub(super) struct AppliedCommandHistory {
     /// Every command that some member has applied, in order. No snapshot shortens it.
     pub commands: Vec<(Vec<u8>, Position)>,
-    /// Every membership change, keyed by the number of preceding commands and its version.
-    pub changes: BTreeMap<(u64, u64), MemberChange>,
+    /// Every membership change, keyed by (the number of commands applied before it, the membership's version).
+    pub membership_changes: BTreeMap<(u64, u64), MemberChange>,
     /// The first failure that no injected fault explains.
     pub first_failure: Option<String>,
 }
@@ -23,10 +23,10 @@ pub(super) struct AppliedHistory {
 /// Wraps a member's state machine, and records the commands that it applies.
 pub(super) struct RecordingMachine {
     pub machine: Rc<dyn Machine>,
-    pub history: Rc<RefCell<AppliedHistory>>,
+    pub history: Rc<RefCell<AppliedCommandHistory>>,
 }
 
-impl AppliedHistory {
+impl AppliedCommandHistory {
     fn record_command(&mut self, command: &[u8], position: Position) {
         let at = usize::try_from(position.index - 1).expect("the commands are in memory");
         let is_in_order = self.commands.last().is_none_or(|last| last.1.time <= position.time);
@@ -60,7 +60,8 @@ impl Machine for RecordingMachine {
     }
 
     fn members_changed(&self, change: &MemberChange, commands: u64) -> Result<(), Reason> {
-        self.history.borrow_mut().changes.insert((commands, change.version), change.clone());
+        let key = (commands, change.version);
+        self.history.borrow_mut().membership_changes.insert(key, change.clone());
         self.machine.members_changed(change, commands)
     }
 

@@ -61,7 +61,7 @@ struct NetworkState {
     endpoints: BTreeMap<Address, Endpoint>,
     /// The blocked links, as pairs of source and destination.
     blocked_links: BTreeSet<(Address, Address)>,
-    filter: Option<FrameFilter>,
+    frame_filter: Option<FrameFilter>,
 }
 
 /// The state of one address. It outlives its transport, so that a late frame can reach a restarted host.
@@ -124,7 +124,7 @@ impl Network {
     /// Shows each frame and its destination to `filter`, and drops the frame unless it returns `true`. The filter
     /// replaces the last one, and must not call the network.
     pub fn set_filter(&self, filter: impl FnMut(&Address, &[u8]) -> bool + 'static) {
-        self.state.borrow_mut().filter = Some(Box::new(filter));
+        self.state.borrow_mut().frame_filter = Some(Box::new(filter));
     }
 }
 
@@ -181,9 +181,8 @@ impl Transport for MemoryTransport {
         assert!(frame.len() <= FRAME_BYTES_MAX, "a frame of {} bytes", frame.len());
         let (simulation, state) = (&self.network.simulation, &mut *self.network.state.borrow_mut());
         let from = &self.address;
-        if state.filter.as_mut().is_some_and(|passes| !passes(to, &frame))
-            || state.is_link_blocked(from, to)
-        {
+        let is_filtered = state.frame_filter.as_mut().is_some_and(|passes| !passes(to, &frame));
+        if is_filtered || state.is_link_blocked(from, to) {
             return;
         }
         if state.endpoints.get(to).is_some_and(|it| !it.is_bound && it.refuses_connections) {

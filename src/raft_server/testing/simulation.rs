@@ -16,14 +16,14 @@ use sunstar_base::{Micros, Time};
 /// The task ID of the future that `block_on` runs.
 const MAIN_TASK: u64 = 0;
 /// The number of consecutive polling rounds with a ready task, after which the tasks are considered livelocked.
-const BUSY_ROUNDS_MAX: u32 = 1_000_000;
+const LIVELOCK_POLL_ROUNDS_MAX: u32 = 1_000_000;
 
 /// Runs futures on this thread, in an order that the seed chooses. When all of them wait, time jumps to the next timer.
 ///
 /// Clones mean the same simulation. Dropping the original drops all tasks, though they may hold clones.
 pub struct Simulation {
     executor: Rc<ExecutorState>,
-    owns_tasks: bool,
+    cancels_tasks_on_drop: bool,
 }
 
 struct ExecutorState {
@@ -37,7 +37,7 @@ struct ExecutorState {
     timers: RefCell<BTreeMap<(Time, u64), Waker>>,
     /// The tasks that were woken. A waker must be `Send`, so this is a channel, though no other thread uses it.
     woken_tasks: RefCell<mpsc::UnboundedReceiver<u64>>,
-    wake_sender: mpsc::UnboundedSender<u64>,
+    woken_task_sender: mpsc::UnboundedSender<u64>,
 }
 
 struct TaskEntry {
@@ -49,7 +49,7 @@ struct TaskEntry {
 
 struct TaskWaker {
     task: u64,
-    wake_sender: mpsc::UnboundedSender<u64>,
+    woken_task_sender: mpsc::UnboundedSender<u64>,
 }
 
 impl Wake for TaskWaker {
@@ -59,14 +59,14 @@ impl Wake for TaskWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         // Ignore a send error, because the simulation may have been dropped.
-        _ = self.wake_sender.unbounded_send(self.task);
+        _ = self.woken_task_sender.unbounded_send(self.task);
     }
 }
 
 impl Simulation {
     /// A simulation at time zero, without tasks.
     pub fn new(seed: u64) -> Self {
-        let (wake_sender, woken) = mpsc::unbounded();
+        let (woken_task_sender, woken) = mpsc::unbounded();
         let shared = ExecutorState {
             seed,
             random: RefCell::new(fastrand::Rng::with_seed(seed)),
@@ -76,9 +76,9 @@ impl Simulation {
             tasks: RefCell::default(),
             timers: RefCell::default(),
             woken_tasks: RefCell::new(woken),
-            wake_sender,
+            woken_task_sender,
         };
-        Self { executor: Rc::new(shared), owns_tasks: true }
+        Self { executor: Rc::new(shared), cancels_tasks_on_drop: true }
     }
 
     /// Returns the simulation's seed.
@@ -131,7 +131,7 @@ impl Simulation {
         let mut reporter = SeedReporter(Some(self));
         waker.wake_by_ref();
         loop {
-            self.take_woken(&mut ready);
+            self.take_woken_tasks(&mut ready);
             if ready.is_empty() {
                 let next = self.executor.timers.borrow().first_key_value().map(|(key, _)| key.0);
                 let Some(next) = next else { self.fail("the test hangs: nothing can wake it") };
@@ -153,7 +153,7 @@ impl Simulation {
                 return output;
             }
             busy_rounds += 1;
-            if busy_rounds > BUSY_ROUNDS_MAX {
+            if busy_rounds > LIVELOCK_POLL_ROUNDS_MAX {
                 self.fail("the test hangs: its tasks are busy, and never wait");
             }
             if self.elapsed().saturating_sub(started) > limit {
@@ -187,7 +187,7 @@ impl Simulation {
         self.executor.random.borrow_mut().shuffle(items);
     }
 
-    pub(super) fn choose<T>(&self, items: Vec<T>) -> Option<T> {
+    pub(super) fn pick_random<T>(&self, items: Vec<T>) -> Option<T> {
         self.executor.random.borrow_mut().choice(items)
     }
 
@@ -197,11 +197,12 @@ impl Simulation {
     }
 
     fn waker(&self, task: u64) -> Waker {
-        Arc::new(TaskWaker { task, wake_sender: self.executor.wake_sender.clone() }).into()
+        Arc::new(TaskWaker { task, woken_task_sender: self.executor.woken_task_sender.clone() })
+            .into()
     }
 
     /// Replaces `ready` by the tasks to poll now, each once, in random order.
-    fn take_woken(&self, ready: &mut Vec<u64>) {
+    fn take_woken_tasks(&self, ready: &mut Vec<u64>) {
         let due = || {
             let mut timers = self.executor.timers.borrow_mut();
             Some(timers.first_entry().filter(|timer| timer.key().0 <= self.now())?.remove())
@@ -230,13 +231,13 @@ impl Simulation {
 
 impl Clone for Simulation {
     fn clone(&self) -> Self {
-        Self { executor: self.executor.clone(), owns_tasks: false }
+        Self { executor: self.executor.clone(), cancels_tasks_on_drop: false }
     }
 }
 
 impl Drop for Simulation {
     fn drop(&mut self) {
-        if self.owns_tasks {
+        if self.cancels_tasks_on_drop {
             self.executor.tasks.take();
         }
     }

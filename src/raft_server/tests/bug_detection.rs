@@ -85,7 +85,7 @@ fn panic_message(test: impl FnOnce()) -> String {
 }
 
 #[test]
-fn a_machine_whose_records_come_in_any_order_passes() {
+fn state_machine_with_unordered_snapshot_records_passes_the_checks() {
     seed_range(0..4).for_each(|seed| run_with_bug(seed, Bug::None, &Faults::all()));
 }
 

@@ -35,7 +35,8 @@ fn enqueue_is_answered_before_apply_runs_and_a_later_read_sees_it() {
             let read = cluster.any_server().await.read(move |it| it.get(key)).await;
             assert_eq!(read.unwrap(), Some(vec![7]));
         }
-        // Allow a few commands to be applied before their caller resumes: a simultaneous frame may wake the host first.
+        // `enqueue` should return before its command is applied. Allow 3 exceptions in 60, because a message that
+        // arrives at the same moment may let the host apply the command first.
         assert!(early >= 57, "{early}");
     });
 }
@@ -194,7 +195,7 @@ fn calls_past_the_limit_of_pending_bytes_are_rejected_and_the_rest_go_on() {
             for call in calls {
                 match call.await {
                     Ok(_) => taken += 1,
-                    refused => assert!(matches!(rejection(refused), Reason::Overloaded)),
+                    refused => assert!(matches!(expect_rejection(refused), Reason::Overloaded)),
                 }
             }
             assert!((5..10).contains(&taken), "{taken}");

@@ -21,14 +21,14 @@ pub(super) struct CommittedState {
 #[derive(Default)]
 pub(super) struct SimDevice {
     /// The last durable commit, and those after it.
-    pub commits: RefCell<Vec<CommittedState>>,
+    pub committed_states: RefCell<Vec<CommittedState>>,
     /// The snapshots that have not been dropped since the last restart.
     pub snapshots: RefCell<BTreeSet<SnapshotId>>,
     /// The number of commands executed since the last restart.
     pub executed_count: Cell<u64>,
     /// The name of the operation that is made to fail.
     pub failing_op: Cell<&'static str>,
-    pub hanging_op: Cell<&'static str>,
+    pub operation_to_hang: Cell<&'static str>,
 }
 
 #[derive(Clone)]
@@ -40,7 +40,7 @@ pub(super) struct DiskStore {
     uncommitted: CommittedState,
 }
 
-pub(super) struct Reader(DiskStore, Vec<Vec<u8>>);
+pub(super) struct StoreRecordReader(DiskStore, Vec<Vec<u8>>);
 
 pub(super) fn disk_cluster(config: ClusterConfig) -> DiskCluster {
     let devices = RefCell::new(BTreeMap::<u64, Rc<SimDevice>>::new());
@@ -54,14 +54,14 @@ impl DiskStore {
     /// Opens the store at a random commit since the last sync, as after a crash.
     pub(super) fn open(simulation: &Simulation, device: Rc<SimDevice>) -> Self {
         let mut random = fastrand::Rng::with_seed(simulation.random(u64::MAX));
-        let uncommitted = random.choice(device.commits.take()).unwrap_or_default();
-        device.commits.replace(vec![uncommitted.clone()]);
+        let uncommitted = random.choice(device.committed_states.take()).unwrap_or_default();
+        device.committed_states.replace(vec![uncommitted.clone()]);
         device.snapshots.take();
         device.executed_count.take();
         Self { simulation: simulation.clone(), device, committed: uncommitted.clone(), uncommitted }
     }
 
-    fn check_failure(&self, operation: &str) -> Result<(), BoxError> {
+    fn fail_if_fault_injected(&self, operation: &str) -> Result<(), BoxError> {
         let fails = self.device.failing_op.get() == operation;
         if fails { Err(format!("{operation} fails").into()) } else { Ok(()) }
     }
@@ -71,10 +71,10 @@ impl DiskStore {
         operation: &'static str,
     ) -> impl Future<Output = Result<Rc<SimDevice>, BoxError>> + use<> {
         let (simulation, device, checked) =
-            (self.simulation.clone(), self.device.clone(), self.check_failure(operation));
+            (self.simulation.clone(), self.device.clone(), self.fail_if_fault_injected(operation));
         async move {
             simulation.sleep(MILLISECOND * (1 << simulation.random(7))).await;
-            while device.hanging_op.get() == operation {
+            while device.operation_to_hang.get() == operation {
                 simulation.sleep(100 * MILLISECOND).await;
             }
             checked.map(|()| device)
@@ -84,7 +84,7 @@ impl DiskStore {
 
 impl DiskStateMachine for DiskStore {
     type Output = usize;
-    type Reader = Reader;
+    type Reader = StoreRecordReader;
     type Writer = Self;
 
     fn applied(&self) -> Result<u64, BoxError> {
@@ -93,39 +93,40 @@ impl DiskStateMachine for DiskStore {
 
     /// Applies a command. One whose first byte is 0 stores nothing.
     fn apply(&mut self, command: &[u8], position: Position) -> Result<usize, BoxError> {
-        self.check_failure("apply")?;
+        self.fail_if_fault_injected("apply")?;
         assert!(position.index > self.committed.applied_count);
         self.device.executed_count.update(|count| count + 1);
         Ok(if command[0] == 0 { 0 } else { self.uncommitted.store.apply(command, position) })
     }
 
     fn commit(&mut self, applied: u64) -> Result<(), BoxError> {
-        self.check_failure("commit")?;
+        self.fail_if_fault_injected("commit")?;
         self.uncommitted.applied_count = applied;
         self.committed = self.uncommitted.clone();
-        self.device.commits.borrow_mut().push(self.uncommitted.clone());
+        self.device.committed_states.borrow_mut().push(self.uncommitted.clone());
         Ok(())
     }
 
     fn sync(&mut self) -> impl Future<Output = Result<(), BoxError>> + 'static {
         let (work, applied) = (self.simulate_io("sync"), self.committed.applied_count);
         async move {
-            work.await
-                .map(|device| device.commits.borrow_mut().retain(|it| it.applied_count >= applied))
+            work.await.map(|device| {
+                device.committed_states.borrow_mut().retain(|it| it.applied_count >= applied);
+            })
         }
     }
 
     fn take_snapshot(
         &mut self,
         id: SnapshotId,
-    ) -> impl Future<Output = Result<Reader, BoxError>> + 'static {
+    ) -> impl Future<Output = Result<StoreRecordReader, BoxError>> + 'static {
         assert!(self.device.snapshots.borrow_mut().insert(id));
         let row = |(key, value): (&Vec<u8>, &Vec<u8>)| {
             [&[0, key.len().to_le_bytes()[0]], &key[..], value].concat()
         };
         let records =
             self.committed.store.snapshot().chain(self.committed.rows.iter().map(row)).collect();
-        let (work, reader) = (self.simulate_io("take"), Reader(self.clone(), records));
+        let (work, reader) = (self.simulate_io("take"), StoreRecordReader(self.clone(), records));
         async { work.await.and(Ok(reader)) }
     }
 
@@ -147,7 +148,7 @@ impl DiskStateMachine for DiskStore {
     ) -> impl Future<Output = Result<Self, BoxError>> + 'static {
         let work = self.simulate_io("load");
         async move {
-            work.await?.commits.take();
+            work.await?.committed_states.take();
             writer.commit(applied)?;
             writer.simulate_io("loaded").await.and(Ok(writer))
         }
@@ -163,7 +164,7 @@ impl DiskStateMachine for DiskStore {
     }
 }
 
-impl RecordReader for Reader {
+impl RecordReader for StoreRecordReader {
     async fn read(&mut self) -> Result<Option<Vec<u8>>, BoxError> {
         self.0.simulate_io("read").await.map(|_| self.1.pop())
     }

@@ -86,7 +86,7 @@ fn a_wiped_first_founder_waits_for_its_group() {
         cluster.sleep(20 * SECOND).await;
         assert_eq!(status(cluster, N1).await.phase, Phase::Seeking);
         cluster.heal();
-        reach_phase(cluster, N1, Phase::Serving).await;
+        wait_for_phase(cluster, N1, Phase::Serving).await;
         assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);
     });
 }
@@ -99,7 +99,7 @@ fn a_wiped_sole_founder_rejoins_its_grown_group() {
             cluster.wipe(N1);
             cluster.sleep(downtime * SECOND).await;
             cluster.restart(N1);
-            reach_phase(cluster, N1, Phase::Serving).await;
+            wait_for_phase(cluster, N1, Phase::Serving).await;
             assert_eq!(cluster.server(N1).await.submit("f").await.unwrap(), 600);
             cluster.settle().await;
         }
@@ -108,7 +108,7 @@ fn a_wiped_sole_founder_rejoins_its_grown_group() {
 
 #[test]
 fn a_sole_founder_rejoins_its_idle_group_after_a_deletion() {
-    on_unchecked_clusters(1, async |cluster| {
+    run_without_final_check(1, async |cluster| {
         grow_to_three(cluster).await;
         let host = cluster.host(N1).unwrap();
         cluster.server(N1).await.stop().await.unwrap();
@@ -152,7 +152,7 @@ fn founders_with_different_configs_report_an_error() {
 }
 
 #[test]
-fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
+fn a_host_reusing_an_id_at_another_address_is_rejected_harmlessly() {
     run_on_clusters(3, async |cluster| {
         fill_log(cluster, N1).await;
         for is_owner_down in [false, true] {
@@ -161,7 +161,7 @@ fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
                 cluster.sleep(3 * SECOND).await;
             }
             let disk = Disk::new(cluster.simulation());
-            let host = extra_host(cluster, HostConfig::new(N3, "elsewhere"), &disk);
+            let host = unmanaged_host(cluster, HostConfig::new(N3, "elsewhere"), &disk);
             let config = GroupConfig::join(GROUP, [cluster.address(N1)]);
             let stopped = host.start(config, Store::default).await.unwrap().stopped().await;
             assert_rejected!(stopped, Reason::Config(ConfigError::OtherAddress { .. }));
@@ -174,9 +174,10 @@ fn a_host_with_a_used_id_at_another_address_is_refused_and_disturbs_nobody() {
 
 #[test]
 fn a_start_that_contradicts_the_host_or_its_storage_is_refused() {
-    on_unchecked_clusters(1, async |cluster| {
+    run_without_final_check(1, async |cluster| {
         let (server, host) = (cluster.server(N1).await, cluster.host(N1).unwrap());
-        let start = async |config| match rejection(host.start(config, Store::default).await) {
+        let start = async |config| match expect_rejection(host.start(config, Store::default).await)
+        {
             Reason::Config(error) => error,
             other => panic!("{other}"),
         };
@@ -204,9 +205,7 @@ fn a_rolled_back_disk_records_its_data_loss_and_is_repaired() {
         fill_and_settle(cluster).await;
         cluster.crash(N3);
         disk.copy_from(&copy);
-        drop_raft_messages(cluster, |_, _, body| {
-            matches!(body, MessageBody::SurveyResponse { .. })
-        });
+        drop_raft_messages(cluster, |_, _, it| matches!(it, MessageBody::SurveyResponse { .. }));
         cluster.restart(N3);
         cluster.sleep(3 * SECOND).await;
         assert!(!disk.has_voting_state(GROUP));

@@ -82,7 +82,7 @@ fn a_wiped_host_fetches_the_snapshots_of_many_groups_without_long_pauses() {
 
 #[test]
 fn one_group_is_stopped_started_again_and_deleted_while_another_runs() {
-    on_unchecked_clusters(3, async |cluster| {
+    run_without_final_check(3, async |cluster| {
         let (group, host) = (GroupId(3), cluster.host(N1).unwrap());
         let servers = start_group(cluster, group.0).await;
         let (old, handle) = (&servers[0], servers[0].handle());

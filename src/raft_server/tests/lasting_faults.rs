@@ -122,9 +122,8 @@ fn the_snapshots_of_many_groups_cross_a_narrow_link_once() {
             server.snapshot().await.unwrap();
         }
         let work = async {
-            let join = |group| {
-                second.start(GroupConfig::join(group, [cluster.address(N1)]), Store::default)
-            };
+            let joining = |group| GroupConfig::join(group, [cluster.address(N1)]);
+            let join = |group| second.start(joining(group), Store::default);
             let (joins, started): (Vec<_>, _) =
                 (groups.map(join).collect(), cluster.simulation().elapsed());
             fill_log(&cluster, N2).await;

@@ -3,7 +3,8 @@
 use super::*;
 use crate::testing::Task;
 
-/// Submits commands through `node` for a few seconds. Each must succeed, unless an installed snapshot hides its result.
+/// Submits commands through `node` for a few seconds. Each must succeed, unless the node skips its entry by installing
+/// a snapshot, and so never learns the result.
 fn spawn_write_load(cluster: &Cluster<Store>, node: NodeId) -> Task<()> {
     let clone = cluster.clone();
     cluster.spawn(async move {
@@ -79,7 +80,7 @@ fn a_joiner_with_one_contact_becomes_a_learner_and_then_a_voter() {
 }
 
 #[test]
-fn a_joiners_first_command_is_answered_though_a_snapshot_comes_first() {
+fn a_new_member_that_needs_a_snapshot_gets_its_first_command_answered() {
     run_on_clusters(3, async |cluster| {
         fill_log(cluster, N1).await;
         for server in cluster.settle().await {
@@ -96,8 +97,8 @@ fn a_joiner_at_a_dead_members_address_logs_nothing_and_can_replace_it() {
         cluster.settle().await;
         cluster.retire(N3);
         let (node, address) = (NodeId(4), cluster.address(N3));
-        let host =
-            extra_host(cluster, HostConfig::new(node, &address), &Disk::new(cluster.simulation()));
+        let disk = Disk::new(cluster.simulation());
+        let host = unmanaged_host(cluster, HostConfig::new(node, &address), &disk);
         let joiner = host.start(GroupConfig::join(GROUP, [cluster.address(N1)]), Store::default);
         cluster.sleep(10 * SECOND).await;
         let before = status(cluster, N1).await.lanes;
@@ -111,11 +112,11 @@ fn a_joiner_at_a_dead_members_address_logs_nothing_and_can_replace_it() {
 
 #[test]
 fn a_member_moves_to_another_address_with_its_disk() {
-    on_unchecked_clusters(3, async |cluster| {
+    run_without_final_check(3, async |cluster| {
         fill_and_settle(cluster).await;
         cluster.retire(N3);
         cluster.server(N1).await.add_voter(N3, "moved").await.unwrap();
-        let host = extra_host(cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
+        let host = unmanaged_host(cluster, HostConfig::new(N3, "moved"), &cluster.disk(N3));
         let moved = host.start(GroupConfig::join(GROUP, ["unused"]), Store::default).await.unwrap();
         moved.ready().await.unwrap();
         cluster.crash(N2);
@@ -141,7 +142,7 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
             cluster.server(N3).await.remove_member(N1).await.unwrap();
             fill_log(cluster, N3).await;
             cluster.end_faults();
-            reach_phase(cluster, N1, Phase::Removed).await;
+            wait_for_phase(cluster, N1, Phase::Removed).await;
             cluster.sleep(15 * SECOND).await;
             let message_count = Rc::new(Cell::new(0));
             let seen = message_count.clone();
@@ -155,7 +156,7 @@ fn a_removed_member_learns_it_falls_silent_and_can_come_back() {
             cluster.sleep(10 * SECOND).await;
             assert_eq!(message_count.get(), 0);
             cluster.server(N2).await.add_voter(N1, cluster.address(N1)).await.unwrap();
-            reach_phase(cluster, N1, Phase::Serving).await;
+            wait_for_phase(cluster, N1, Phase::Serving).await;
             assert_eq!(removed.submit("f").await.unwrap(), 600);
         });
     }
@@ -168,14 +169,14 @@ fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
             let [fourth, fifth] = [cluster.add_host(), cluster.add_host()];
             let server = cluster.server(N2).await;
             server.change_members(cluster.members([N2, N3, fourth])).await.unwrap();
-            reach_phase(&cluster, N1, Phase::Removed).await;
+            wait_for_phase(&cluster, N1, Phase::Removed).await;
             for server in cluster.settle().await.iter().chain([&cluster.server(N1).await]) {
                 server.snapshot().await.unwrap();
             }
             server.add_voter(fifth, cluster.address(fifth)).await.unwrap();
             cluster.settle().await;
             cluster.nodes().into_iter().for_each(|node| cluster.crash(node));
-            // Two of four voters cannot elect a leader, so N2 replays no log entries.
+            // Only two of the four voters restart, so no leader is elected and N2 cannot apply its log.
             for node in [N1, N2, fifth] {
                 cluster.restart(node);
             }
@@ -183,7 +184,7 @@ fn a_restart_from_old_snapshots_neither_removes_a_member_nor_revives_one() {
             cluster.sleep(5 * SECOND).await;
             cluster.end_faults();
             ready.await.unwrap();
-            reach_phase(&cluster, N1, Phase::Removed).await;
+            wait_for_phase(&cluster, N1, Phase::Removed).await;
         });
     }
 }
@@ -195,7 +196,7 @@ fn a_former_member_redirects_a_new_server_without_rejecting_it() {
         let [fourth, fifth] = [cluster.add_host(), cluster.add_host()];
         let server = cluster.server(N3).await;
         server.change_members(cluster.members([N3, fourth, fifth])).await.unwrap();
-        reach_phase(cluster, N2, Phase::Removed).await;
+        wait_for_phase(cluster, N2, Phase::Removed).await;
         cluster.sleep(5 * SECOND).await;
         server.add_voter(N1, cluster.address(N1)).await.unwrap();
         cluster.settle().await;
@@ -206,7 +207,7 @@ fn a_former_member_redirects_a_new_server_without_rejecting_it() {
         }
         cluster.sleep(3 * SECOND).await;
         cluster.heal();
-        reach_phase(cluster, N1, Phase::Serving).await;
+        wait_for_phase(cluster, N1, Phase::Serving).await;
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N2)]));
         cluster.server(joiner).await.read_barrier().await.unwrap();
     });
@@ -251,7 +252,7 @@ fn a_chosen_leader_takes_over_and_again_after_its_restart() {
 fn an_invalid_change_is_rejected() {
     run_on_clusters(1, async |cluster| {
         let server = cluster.server(N1).await;
-        let error = |result| match rejection(result) {
+        let error = |result| match expect_rejection(result) {
             Reason::Config(error) => error,
             other => panic!("{other}"),
         };

@@ -5,7 +5,7 @@
 /// Asserts that a call was rejected, for a reason that matches the pattern.
 macro_rules! assert_rejected {
     ($result:expr, $($pattern:tt)+) => {{
-        let reason = $crate::tests::rejection($result);
+        let reason = $crate::tests::expect_rejection($result);
         assert!(matches!(&reason, $($pattern)+), "{reason}");
     }};
 }
@@ -50,7 +50,7 @@ const GROUP: GroupId = GroupId(0);
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Runs a test on new clusters of `voters`, with one lane and with three, for a few seeds. Checks each at the end.
+/// Runs a test on new clusters of `voters`, with one Raft log and with three, for a few seeds. Checks each after.
 fn run_on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
     seeded_clusters(voters, |_| {}).for_each(move |cluster| {
         cluster.block_on(test(&cluster));
@@ -59,7 +59,7 @@ fn run_on_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
 }
 
 /// Like `run_on_clusters`, but without the final check of each cluster.
-fn on_unchecked_clusters(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
+fn run_without_final_check(voters: u64, test: impl AsyncFn(&Cluster<Store>)) {
     seeded_clusters(voters, |_| {}).for_each(move |cluster| cluster.block_on(test(&cluster)));
 }
 
@@ -92,7 +92,7 @@ fn lane_count(seed: u64) -> u16 {
 }
 
 /// Starts a host that uses the test cluster's network, but that the `Cluster` does not manage.
-fn extra_host(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
+fn unmanaged_host(cluster: &Cluster<Store>, config: HostConfig, disk: &Disk) -> Host {
     let (transport, detector) =
         (cluster.network().bind(&config.address), TimeoutDetector::new(SECOND));
     let parts =
@@ -110,7 +110,7 @@ async fn metrics<M: Replicated>(cluster: &Cluster<M>, node: NodeId) -> Metrics {
     cluster.server(node).await.metrics().await.expect("it runs")
 }
 
-async fn reach_phase(cluster: &Cluster<Store>, node: NodeId, phase: Phase) {
+async fn wait_for_phase(cluster: &Cluster<Store>, node: NodeId, phase: Phase) {
     while status(cluster, node).await.phase != phase {
         cluster.sleep(50 * MILLISECOND).await;
     }
@@ -141,7 +141,7 @@ fn drop_messages<M: Replicated>(
     let mut assembly = Reassembler::default();
     cluster.network().set_filter(move |to, frame| {
         let Frame { sender, mut messages, .. } = Frame::decode(frame).expect("a host's own frame");
-        // A fragmented message is passed to the filter with its last fragment.
+        // Reassemble fragmented messages, so that the filter sees each whole when its last fragment arrives.
         let whole = messages.iter().find_map(|(_, message)| {
             let HostMsg::Fragment(piece) = message else { return None };
             assembly.add(Time(0), sender.boot_id, piece)
@@ -159,7 +159,7 @@ fn drop_messages<M: Replicated>(
 }
 
 #[track_caller]
-fn rejection<T: std::fmt::Debug>(result: Result<T, Error>) -> Reason {
+fn expect_rejection<T: std::fmt::Debug>(result: Result<T, Error>) -> Reason {
     match result {
         Err(Error::Rejected(reason)) => reason,
         other => panic!("{other:?} is no rejection"),

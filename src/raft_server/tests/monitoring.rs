@@ -7,9 +7,9 @@ use crate::{Event, Events, MemberChange};
 
 /// Records the voter count after each change. Vetoes learners, and fewer than three voters.
 #[derive(Debug, Default, PartialEq)]
-struct VetoMachine(Vec<u8>);
+struct MemberChangeVetoMachine(Vec<u8>);
 
-impl StateMachine for VetoMachine {
+impl StateMachine for MemberChangeVetoMachine {
     type Output = ();
 
     fn apply(&mut self, _: &[u8], _: Position) {}
@@ -35,7 +35,8 @@ impl StateMachine for VetoMachine {
 #[test]
 fn the_machine_sees_each_change_before_vetoing_the_next() {
     for seed in seed_range(0..4) {
-        let cluster = Cluster::with_config(seeded_config(seed, 4), VetoMachine::default);
+        let cluster =
+            Cluster::with_config(seeded_config(seed, 4), MemberChangeVetoMachine::default);
         cluster.block_on(async {
             let servers = cluster.settle().await;
             let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N2)]));
@@ -50,7 +51,7 @@ fn the_machine_sees_each_change_before_vetoing_the_next() {
             servers[0].transfer_leadership(N2).await.unwrap();
             servers[0].add_voter(joiner, cluster.address(joiner)).await.unwrap();
         });
-        assert_eq!(cluster.check(), VetoMachine(vec![3, 4]));
+        assert_eq!(cluster.check(), MemberChangeVetoMachine(vec![3, 4]));
     }
 }
 

@@ -25,10 +25,9 @@ fn a_deleted_moved_group_is_recreated_only_after_forget() {
                 for &node in &old {
                     cluster.server(node).await.stop().await.unwrap();
                     let host = cluster.host(node).unwrap().handle();
-                    // If one initial member keeps a record of the deletion, the group cannot be created again.
-                    if forgets || node != N1 { host.forget(GROUP) } else { host.delete(GROUP) }
-                        .await
-                        .unwrap();
+                    // `delete` leaves a tombstone. If any initial member has one, the group cannot be created again.
+                    let forgets = forgets || node != N1;
+                    if forgets { host.forget(GROUP) } else { host.delete(GROUP) }.await.unwrap();
                 }
                 for &node in &old {
                     cluster.restart(node);
@@ -84,7 +83,7 @@ fn a_crash_during_a_deletion_or_an_import_leaves_all_or_nothing() {
 
 #[test]
 fn members_find_each_other_when_all_addresses_change() {
-    on_unchecked_clusters(3, async |cluster| {
+    run_without_final_check(3, async |cluster| {
         fill_and_settle(cluster).await;
         cluster.nodes().into_iter().for_each(|node| cluster.retire(node));
         for list in ["1=a,2=b,3=c", "1=b,2=c,3=a"] {
@@ -92,7 +91,8 @@ fn members_find_each_other_when_all_addresses_change() {
             for (node, address) in members.all() {
                 let lanes = lane_count(cluster.simulation().seed());
                 let config = GroupConfig::with_lanes(GROUP, members.clone(), lanes);
-                let host = extra_host(cluster, HostConfig::new(node, address), &cluster.disk(node));
+                let host =
+                    unmanaged_host(cluster, HostConfig::new(node, address), &cluster.disk(node));
                 servers.push(host.start(config, Store::default).await.unwrap());
             }
             for server in &servers {
@@ -162,7 +162,7 @@ fn a_restarted_survivor_exports_its_commands_and_sessions_into_a_new_group() {
             let host = cluster.host(N2).unwrap();
             host.handle().import_async(config.clone(), &bytes[..]).await.unwrap();
             let importer = start(N2).await;
-            let reason = rejection(importer.submit("fx").await);
+            let reason = expect_rejection(importer.submit("fx").await);
             assert!(matches!(reason, Reason::NotFound), "it is the only voter");
             assert_eq!(importer.status().await.unwrap().phase, Phase::CatchingUp);
             for server in [start(N3).await, early, importer] {
@@ -186,7 +186,7 @@ fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 0x10;
             for damaged in [&bytes[..at], &flipped] {
-                let reason = rejection(host.import_async(config.clone(), damaged).await);
+                let reason = expect_rejection(host.import_async(config.clone(), damaged).await);
                 assert!(reason.to_string().starts_with("the export cannot be used"), "{reason}");
             }
         }
@@ -202,7 +202,7 @@ fn an_import_refuses_a_damaged_export_and_replaces_nothing() {
 fn an_export_that_nobody_reads_keeps_no_host_from_stopping() {
     on_one_cluster(1, async |cluster| {
         let host =
-            extra_host(cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
+            unmanaged_host(cluster, HostConfig::new(N2, "alone"), &Disk::new(cluster.simulation()));
         let config = GroupConfig::new(NEW_GROUP, "2=alone".parse().unwrap());
         let server = host.start(config, Store::default).await.unwrap().handle();
         server.submit(vec![7; 5 << 20]).await.unwrap();

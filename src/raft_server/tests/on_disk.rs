@@ -28,10 +28,10 @@ async fn list_length(cluster: &DiskCluster, node: NodeId) -> usize {
 /// Restarts a member while its on-disk state machine is ahead of the snapshot position that its host stored.
 async fn restart_with_machine_ahead(cluster: &DiskCluster, node: NodeId) {
     let device = disk_of(cluster, node).await;
-    device.hanging_op.set("sync");
+    device.operation_to_hang.set("sync");
     fill_log(cluster, node).await;
-    device.commits.replace_with(|commits| commits.pop().into_iter().collect());
-    device.hanging_op.take();
+    device.committed_states.replace_with(|commits| commits.pop().into_iter().collect());
+    device.operation_to_hang.take();
     cluster.restart(node);
 }
 
@@ -57,7 +57,7 @@ fn an_idle_machine_syncs_once() {
     });
 }
 
-/// The leader can apply nothing until the lagging follower has received the snapshot.
+/// The leader needs the lagging follower for a majority, so it must send the snapshot before applying anything.
 #[test]
 fn a_machine_that_is_ahead_of_its_log_sends_a_snapshot() {
     on_disk_clusters(async |cluster| {
@@ -78,7 +78,7 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
         on_disk_clusters(async |cluster| {
             let joiner = cluster.add_host();
             for node in cluster.nodes() {
-                disk_of(cluster, node).await.hanging_op.set(step);
+                disk_of(cluster, node).await.operation_to_hang.set(step);
             }
             cluster.server(N1).await.add_learner(joiner, cluster.address(joiner)).await.unwrap();
             for _ in 0..3 {
@@ -86,7 +86,7 @@ fn a_joiner_gets_one_snapshot_however_long_each_step_takes() {
                 fill_log(cluster, N1).await;
             }
             for node in cluster.nodes() {
-                disk_of(cluster, node).await.hanging_op.take();
+                disk_of(cluster, node).await.operation_to_hang.take();
             }
             assert_eq!(list_length(cluster, joiner).await, 2400);
             assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1, "{step}");
@@ -102,13 +102,13 @@ fn the_log_kept_for_a_joiner_respects_its_limit() {
     cluster.block_on(async {
         fill_log(&cluster, N1).await;
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(&cluster, joiner).await.hanging_op.set("write");
+        disk_of(&cluster, joiner).await.operation_to_hang.set("write");
         for _ in 0..12 {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             assert!(metrics(&cluster, N1).await.log_bytes < 6 << 20);
         }
-        disk_of(&cluster, joiner).await.hanging_op.take();
+        disk_of(&cluster, joiner).await.operation_to_hang.take();
         assert_eq!(list_length(&cluster, joiner).await, 600);
     });
 }
@@ -118,28 +118,28 @@ fn writes_during_a_transfer_are_spilled_and_reach_the_joiner() {
     on_disk_clusters(async |cluster| {
         cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(cluster, joiner).await.hanging_op.set("write");
+        disk_of(cluster, joiner).await.operation_to_hang.set("write");
         for _ in 0..30 {
             cluster.sleep(SECOND).await;
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.server(N1).await.submit("fx").await.unwrap();
             assert!(metrics(cluster, N1).await.log_bytes < 12 << 20);
         }
-        disk_of(cluster, joiner).await.hanging_op.take();
+        disk_of(cluster, joiner).await.operation_to_hang.take();
         assert_eq!(list_length(cluster, joiner).await, 630);
         assert_eq!(metrics(cluster, joiner).await.snapshots_installed, 1);
     });
 }
 
 #[test]
-fn an_idle_leader_drops_the_spills_of_a_joiner_that_has_died() {
+fn an_idle_leader_drops_entries_kept_on_disk_for_a_dead_joiner() {
     let cluster = disk_cluster(ClusterConfig::new(1, 1));
     cluster.block_on(async {
         fill_log(&cluster, N1).await;
         cluster.sleep(5 * SECOND).await;
         let users = cluster.disk(N1).ref_count();
         let joiner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
-        disk_of(&cluster, joiner).await.hanging_op.set("write");
+        disk_of(&cluster, joiner).await.operation_to_hang.set("write");
         for _ in 0..12 {
             cluster.server(N1).await.submit(vec![0; 1 << 20]).await.unwrap();
             cluster.sleep(SECOND).await;
@@ -172,7 +172,7 @@ fn a_snapshot_that_fails_is_dropped_and_tried_again() {
 }
 
 #[test]
-fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
+fn a_state_machine_error_stops_its_server_without_data_loss() {
     for step in ["apply", "commit", "sync", "load", "loaded"] {
         on_disk_clusters(async |cluster| {
             if step.starts_with("load") {
@@ -194,7 +194,7 @@ fn a_failure_of_the_state_stops_its_server_and_loses_nothing() {
 #[test]
 fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
     on_disk_clusters(async |cluster| {
-        disk_of(cluster, N1).await.hanging_op.set("sync");
+        disk_of(cluster, N1).await.operation_to_hang.set("sync");
         for _ in 0..120 {
             cluster.server(N2).await.submit(vec![0; 1 << 20]).await.unwrap();
         }
@@ -203,7 +203,7 @@ fn a_machine_whose_sync_hangs_keeps_a_bounded_log() {
 }
 
 #[test]
-fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
+fn backlog_stays_bounded_on_a_member_that_cannot_apply_entries() {
     let cluster = disk_cluster(ClusterConfig { lanes: 3, ..ClusterConfig::new(1, 3) });
     cluster.block_on(async {
         let learner = cluster.add_host_with(GroupConfig::join(GROUP, [cluster.address(N1)]));
@@ -221,24 +221,23 @@ fn a_member_that_cannot_merge_or_apply_takes_a_bounded_backlog() {
 
 #[test]
 fn migration_to_disk_works_and_a_foreign_machine_is_rejected() {
-    on_unchecked_clusters(1, async |cluster| {
+    run_without_final_check(1, async |cluster| {
         fill_log(cluster, N1).await;
         cluster.server(N1).await.stop().await.unwrap();
         let (host, config) = (cluster.host(N1).unwrap(), GroupConfig::join(GROUP, ["unused"]));
-        let start = |device| {
-            host.start_on_disk(config.clone(), DiskStore::open(cluster.simulation(), device))
-        };
+        let open_store = |device| DiskStore::open(cluster.simulation(), device);
+        let start = |device| host.start_on_disk(config.clone(), open_store(device));
         let device = Rc::<SimDevice>::default();
         for length in [601, 602] {
             let server = start(device.clone()).await.unwrap();
             assert_eq!(server.submit("fx").await.unwrap(), length);
             server.stop().await.unwrap();
         }
-        let reason = rejection(start(Rc::default()).await);
+        let reason = expect_rejection(start(Rc::default()).await);
         assert!(reason.to_string().contains("has applied 0 commands"));
-        let reason = rejection(host.start(config.clone(), Store::default).await);
+        let reason = expect_rejection(host.start(config.clone(), Store::default).await);
         assert!(reason.to_string().contains("start_on_disk"));
         host.delete(GROUP).await.unwrap();
-        assert!(rejection(start(device).await).to_string().contains("has no log"));
+        assert!(expect_rejection(start(device).await).to_string().contains("has no log"));
     });
 }

@@ -98,7 +98,7 @@ async fn run_client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<Histor
         cluster.sleep(Duration::from_millis(cluster.random(pause))).await;
         let number = id * 1_000_000 + calls.len() as u64;
         let mut call = cluster.spawn(random_call(cluster.clone(), number, history.clone()));
-        let is_answered = timeout(&cluster, SECOND / 2, &mut call).await.is_some();
+        let is_answered = run_with_timeout(&cluster, SECOND / 2, &mut call).await.is_some();
         calls.push((!is_answered).then_some(call));
     }
     for call in calls.into_iter().flatten() {
@@ -106,7 +106,7 @@ async fn run_client(cluster: Cluster<Store>, id: u64, history: Rc<RefCell<Histor
     }
 }
 
-async fn timeout<F: Future>(
+async fn run_with_timeout<F: Future>(
     cluster: &Cluster<Store>,
     limit: Duration,
     work: F,
@@ -132,10 +132,14 @@ async fn random_call(cluster: Cluster<Store>, number: u64, history: Rc<RefCell<H
     let History { records, enqueue_indices } = &mut *history.borrow_mut();
     enqueue_indices.extend((kind == 2 && result.is_ok()).then_some(records.len()));
     let begun = Begun { client: number, key: vec![key], operation, invoked };
-    records.push(finish_record(begun, result, &cluster));
+    records.push(history_record_from_result(begun, result, &cluster));
 }
 
-fn finish_record(begun: Begun, result: Result<Answer, Error>, cluster: &Cluster<Store>) -> Record {
+fn history_record_from_result(
+    begun: Begun,
+    result: Result<Answer, Error>,
+    cluster: &Cluster<Store>,
+) -> Record {
     let outcome = match result {
         Ok(answer) => Outcome::Applied(answer),
         Err(Error::Rejected(reason)) => Outcome::Rejected { reason: reason.to_string() },
@@ -154,8 +158,8 @@ fn answer_for_append(length: usize) -> Answer {
     Answer { status: Status::Done, number, value: None, place: Place::default() }
 }
 
-/// Adds reads of the final state, and derives each `enqueue`'s result from its position in that state. The checker then
-/// tests whether that position fits the call's timing.
+/// Adds reads of the final state to the history. An `enqueue` returns no result, so one is derived from where its value
+/// ended up in the final list. The linearizability checker can then verify that order.
 fn complete_history(history: History, state: &Store, cluster: &Cluster<Store>) -> Vec<Record> {
     let History { mut records, enqueue_indices } = history;
     for at in enqueue_indices {
@@ -174,7 +178,8 @@ fn complete_history(history: History, state: &Store, cluster: &Cluster<Store>) -
     for key in 0..KEY_COUNT {
         let invoked = cluster.simulation().now();
         let begun = Begun { client: u64::MAX, key: vec![key], operation: Operation::Get, invoked };
-        records.push(finish_record(begun, Ok(answer_for_get(state.get(key))), cluster));
+        let answer = answer_for_get(state.get(key));
+        records.push(history_record_from_result(begun, Ok(answer), cluster));
     }
     records
 }
@@ -191,21 +196,20 @@ async fn assert_becomes_idle(cluster: &Cluster<Store>) {
     // Ignore joiners that were removed before they finished joining, because they keep sending discovery requests.
     let mut joiners = Vec::new();
     for node in cluster.nodes() {
-        let status = timeout(cluster, SECOND, status(cluster, node)).await;
+        let status = run_with_timeout(cluster, SECOND, status(cluster, node)).await;
         joiners
             .extend(status.filter(|it| it.phase == Phase::Seeking).map(|_| cluster.address(node)));
     }
     let last = Rc::new(RefCell::new(None));
     let seen = last.clone();
     drop_messages(cluster, move |to, message| {
-        if matches!(message, HostMsg::Group { .. } | HostMsg::GroupInfo(_))
-            && !joiners.contains(&to.into())
-        {
+        let is_for_group = matches!(message, HostMsg::Group { .. } | HostMsg::GroupInfo(_));
+        if is_for_group && !joiners.contains(&to.into()) {
             seen.replace(Some(format!("{to} is told {message:?}")));
         }
         false
     });
-    // Try several windows, because each removed member sends a message once a minute.
+    // Look for three quiet seconds several times, because each removed member still sends a message once a minute.
     for _ in 0..12 {
         last.take();
         cluster.sleep(3 * SECOND).await;

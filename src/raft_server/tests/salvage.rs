@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn salvage_recovers_all_commands_stored_on_a_survivor() {
-    on_unchecked_clusters(3, async |cluster| {
+    run_without_final_check(3, async |cluster| {
         fill_log(cluster, N1).await;
         cluster.server(N3).await.snapshot().await.unwrap();
         for (node, command) in [(N2, "ka"), (N1, "kb"), (N3, "kc")] {
@@ -30,7 +30,7 @@ fn salvage_recovers_all_commands_stored_on_a_survivor() {
 
 #[test]
 fn the_status_shows_who_votes_while_a_change_waits() {
-    on_unchecked_clusters(3, async |cluster| {
+    run_without_final_check(3, async |cluster| {
         let server = cluster.server(N1).await;
         server.ready().await.unwrap();
         drop(server.change_members(cluster.members([N1, N2]).with_voter(NodeId(9), "nowhere")));

@@ -86,7 +86,7 @@ fn a_session_refuses_what_it_cannot_run_once() {
             assert_eq!(other.submit_once(request, "kx").await.unwrap(), expected, "{request:?}");
         }
         let session = other.open_session(10 * SECOND).await.unwrap();
-        // Test escaping: this user command and its snapshot record both start with the prefix of session commands.
+        // This command and its snapshot record both start with the prefix reserved for sessions, to test escaping.
         assert_eq!(one.submit_once(session.request(0), b"\xFFsession").await.unwrap(), Ok(7));
         let reply = one.submit(b"\xFFsession").await.unwrap();
         assert_eq!(reply, SessionReply::Refused(SessionError::Unreadable));

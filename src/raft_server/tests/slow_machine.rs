@@ -28,7 +28,7 @@ impl Clock for SlowedClock {
 }
 
 /// The time to produce or restore one snapshot record.
-const RECORD_MICROS: u64 = 10_000;
+const MICROS_PER_SNAPSHOT_RECORD: u64 = 10_000;
 
 struct SlowMachine(Store, Rc<Cell<Micros>>);
 
@@ -42,11 +42,12 @@ impl StateMachine for SlowMachine {
 
     fn snapshot(&self) -> impl Iterator<Item = Vec<u8>> + 'static {
         let spent = self.1.clone();
-        self.0.snapshot().inspect(move |_| spent.update(|spent| Micros(spent.0 + RECORD_MICROS)))
+        let add_cost = |spent: Micros| Micros(spent.0 + MICROS_PER_SNAPSHOT_RECORD);
+        self.0.snapshot().inspect(move |_| spent.update(add_cost))
     }
 
     fn restore(&mut self, record: &[u8]) -> Result<(), BoxError> {
-        self.1.update(|spent| Micros(spent.0 + RECORD_MICROS));
+        self.1.update(|spent| Micros(spent.0 + MICROS_PER_SNAPSHOT_RECORD));
         self.0.restore(record)
     }
 }
@@ -121,10 +122,10 @@ fn a_host_serves_other_groups_between_slow_records() {
             loop {
                 let before = spent.get().0;
                 other.status().await.unwrap();
-                assert!(spent.get().0 - before <= 4 * RECORD_MICROS);
+                assert!(spent.get().0 - before <= 4 * MICROS_PER_SNAPSHOT_RECORD);
             }
         };
         futures_lite::future::or(watch, work).await;
-        assert_eq!(spent.get().0, 200 * RECORD_MICROS);
+        assert_eq!(spent.get().0, 200 * MICROS_PER_SNAPSHOT_RECORD);
     });
 }

@@ -5,12 +5,12 @@ use crate::parts::{CHUNK_BYTES_MAX, StorageError};
 
 /// A state machine where each command is a length, and adds a record of that many bytes.
 #[derive(Default)]
-struct RecordMachine {
+struct RecordListStateMachine {
     records: Vec<Rc<[u8]>>,
     is_unreadable: Rc<Cell<bool>>,
 }
 
-impl StateMachine for RecordMachine {
+impl StateMachine for RecordListStateMachine {
     type Output = ();
 
     fn apply(&mut self, command: &[u8], position: Position) {
@@ -35,11 +35,11 @@ impl StateMachine for RecordMachine {
 fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
     const CHUNK: usize = CHUNK_BYTES_MAX;
     for seed in seed_range(0..2) {
-        let cluster = Cluster::with_config(seeded_config(seed, 3), RecordMachine::default);
+        let cluster = Cluster::with_config(seeded_config(seed, 3), RecordListStateMachine::default);
         let last_chunk = Rc::new(Cell::new(0));
         let seen = last_chunk.clone();
         drop_messages(&cluster, move |_, message| {
-            if let HostMsg::Group { body: GroupMsg::Chunk { sequence, .. }, .. } = message {
+            if let HostMsg::Group { body: GroupMsg::SnapshotChunk { sequence, .. }, .. } = message {
                 seen.update(|last| last.max(*sequence));
             }
             false
@@ -54,12 +54,9 @@ fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
             for server in &servers[..2] {
                 server.snapshot().await.unwrap();
             }
-            let lossy = Conditions {
-                drop_percent: 10,
-                duplicate_percent: 10,
-                late_percent: 10,
-                ..Conditions::default()
-            };
+            let usual = Conditions::default();
+            let lossy =
+                Conditions { drop_percent: 10, duplicate_percent: 10, late_percent: 10, ..usual };
             cluster.network().set_conditions(lossy);
             cluster.restart(N3);
             while status(&cluster, N3).await.applied == 0 {
@@ -82,7 +79,8 @@ fn a_snapshot_of_many_chunks_reaches_a_member_under_load_and_loss() {
 fn a_snapshot_that_the_machine_refuses_stops_the_server_and_replaces_nothing() {
     let is_unreadable = Rc::new(Cell::new(false));
     let flag = is_unreadable.clone();
-    let make_empty = move || RecordMachine { records: Vec::new(), is_unreadable: flag.clone() };
+    let make_empty =
+        move || RecordListStateMachine { records: Vec::new(), is_unreadable: flag.clone() };
     let cluster = Cluster::new(1, 3, make_empty);
     cluster.block_on(async {
         let servers = cluster.settle().await;

@@ -21,21 +21,21 @@ use crate::effects::{AdminAnswer, Effects};
 
 /// The sender of an administrator's request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Caller {
+pub(crate) enum AdminCaller {
     /// An administrator connected to this node, with the ID that the answer must carry.
     Local(u64),
     /// Another node, with its number for the request.
-    Node(NodeId, u64),
+    OtherNode(NodeId, u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     Group,
-    Placement,
+    ShardMaster,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeaderRequest {
+pub(crate) struct AdminRequestToLeader {
     pub(crate) ticket: u64,
     pub(crate) group: GroupId,
     pub(crate) kind: RequestKind,
@@ -47,9 +47,9 @@ pub(crate) struct LeaderRequest {
 #[derive(Debug, Default)]
 pub(crate) struct AdminRequests {
     /// Requests sent to leaders, by number, each with the node that it went to.
-    in_flight: VecMap<u64, (NodeId, LeaderRequest)>,
+    sent_to_leaders: VecMap<u64, (NodeId, AdminRequestToLeader)>,
     /// The last request ID. It starts at a random value, because a reply may arrive for a request made before a restart.
-    last_request_id: u64,
+    last_ticket: u64,
     /// The answers to hand out at the end of the event-loop turn.
     answers: Vec<AdminAnswer>,
     /// The IDs of the admin requests to report as unanswered at the end of the event-loop turn.
@@ -59,12 +59,12 @@ pub(crate) struct AdminRequests {
 impl AdminRequests {
     /// Creates an empty state. `seed` must differ at each start of the process.
     pub(crate) fn new(seed: u64) -> Self {
-        let last_request_id = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
-        Self { last_request_id, ..Self::default() }
+        let last_ticket = u64::from(fastrand::Rng::with_seed(seed).u32(..)) << 31;
+        Self { last_ticket, ..Self::default() }
     }
 
-    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
+    pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
         effects.admin_answers.append(&mut self.answers);
-        effects.admin_unanswered.append(&mut self.unanswered);
+        effects.unanswered_admin_tickets.append(&mut self.unanswered);
     }
 }

@@ -8,12 +8,12 @@ mod quarantine;
 
 use sunstar_base::Time;
 
-/// The replicas of a core that have hashes to compare, or are quarantined.
+/// A core's replicas that must compare state hashes with their group, or are quarantined after a mismatch.
 #[derive(Debug, Default)]
 pub(crate) struct HashCheckSchedule {
     /// The positions of the replicas with a hash comparison or repair to run, without duplicates.
     pending_replicas: Vec<usize>,
-    /// When the scheduled replicas next compare state hashes or continue repairs; `None` while there are none.
+    /// When the queued replicas next compare state hashes or continue their repair; `None` if no replica is queued.
     next_check_at: Option<Time>,
 }
 

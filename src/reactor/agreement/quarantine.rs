@@ -27,20 +27,20 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::SnapshotMeta;
-use sunstar_wire::peer::{HashMessage, PeerBody};
+use sunstar_wire::peer::{PeerBody, StateHashMessage};
 
 use super::HashCheckSchedule;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::agreement::Quarantine;
+use crate::state::agreement::QuarantineState;
 use crate::state::agreement::hashes::HashComparison;
 use crate::state::snapshots::PendingInstall;
 
 /// The number of election timeouts without a leader after which a quarantined replica campaigns. Any healthy replica
 /// that can win has won within that time.
-const CAMPAIGN_AFTER_TIMEOUTS: u64 = 2;
+const CAMPAIGN_DELAY_IN_TIMEOUTS: u64 = 2;
 
 impl Replica {
     /// Whether the replica is a leader with new entries whose state hashes must be compared, or has a state to repair.
@@ -48,13 +48,14 @@ impl Replica {
         if self.group.lane() > 0 {
             return false;
         }
-        let (term, last) = (self.raft.term(), self.last_known_index());
+        let (term, last) = (self.raft.term(), self.index_once_all_applied());
         let has_new_entries =
             self.is_leader() && self.divergence.hashes.has_unchecked_entries(term, last);
         self.is_hosted() && (has_new_entries || self.is_quarantined())
     }
 
-    /// Requests all members' state hashes, or continues the repair if quarantined. Returns whether to call again.
+    /// On a leader, asks the members for their state hashes. On a replica taken out of service (quarantined), continues
+    /// its repair instead. Returns whether to call again.
     fn compare_hashes(&mut self, core: &mut Core, now: Time) -> bool {
         if self.is_quarantined() {
             self.try_repair(core, now);
@@ -67,11 +68,11 @@ impl Replica {
         let members = self.raft.configuration().members();
         let others: Vec<NodeId> =
             members.filter(|&node| node != own && core.peers.is_up(node)).collect();
-        let (term, last) = (self.raft.term(), self.last_known_index());
+        let (term, last) = (self.raft.term(), self.index_once_all_applied());
         let request = self.divergence.hashes.poll(term, last, &others);
         let Some((index, pending)) = request else { return false };
         for member in pending {
-            self.send_hash_message(core, member, HashMessage::Ask { index });
+            self.send_hash_message(core, member, StateHashMessage::Ask { index });
         }
         self.record_own_hash(core, now, index);
         true
@@ -81,27 +82,29 @@ impl Replica {
     fn record_own_hash(&mut self, core: &mut Core, now: Time, index: Index) {
         let applied = (self.applied_index(), self.machine.state_hash());
         if let Some(hash) = self.divergence.hashes.request_hash(index, applied) {
-            self.report_hash(core, now, index, hash);
+            self.send_hash_to_leader(core, now, index, hash);
         }
     }
 
     /// Sends the leader the state hash that was recorded in this event-loop turn, if any.
-    pub(crate) fn report_recorded_hash(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn report_pending_hash(&mut self, core: &mut Core, now: Time) {
         let Some(index) = self.divergence.unreported_hash_index.take() else { return };
         if let Some(hash) = self.divergence.hashes.hash_at(index) {
-            self.report_hash(core, now, index, hash);
+            self.send_hash_to_leader(core, now, index, hash);
         }
     }
 
-    fn report_hash(&mut self, core: &mut Core, now: Time, index: Index, hash: u64) {
+    fn send_hash_to_leader(&mut self, core: &mut Core, now: Time, index: Index, hash: u64) {
         let own = core.config.node;
         match self.raft.leader() {
-            Some(leader) if leader == own => self.on_hash(core, now, own, index, Some(hash)),
+            Some(leader) if leader == own => {
+                self.handle_member_hash(core, now, own, index, Some(hash));
+            }
             Some(leader) if self.is_quarantined() => {
-                self.send_hash_message(core, leader, HashMessage::Quarantined { index });
+                self.send_hash_message(core, leader, StateHashMessage::Quarantined { index });
             }
             Some(leader) => {
-                self.send_hash_message(core, leader, HashMessage::Answer { index, hash });
+                self.send_hash_message(core, leader, StateHashMessage::Answer { index, hash });
             }
             None => {}
         }
@@ -113,28 +116,26 @@ impl Replica {
         now: Time,
         from: NodeId,
         term: Term,
-        message: HashMessage,
+        message: StateHashMessage,
     ) {
+        use StateHashMessage::{Answer, Ask, Quarantined, Undecided, Verdict, Wants};
         let from_leader = term == self.raft.term() && self.raft.leader() == Some(from);
         match message {
-            HashMessage::Ask { index } if from_leader => self.record_own_hash(core, now, index),
-            HashMessage::Verdict { index, hash } if from_leader => {
+            Ask { index } if from_leader => self.record_own_hash(core, now, index),
+            Verdict { index, hash } if from_leader => {
                 self.handle_majority_hash(core, now, from, index, hash);
             }
-            HashMessage::Undecided { index, hash } if from_leader => {
+            Undecided { index, hash } if from_leader => {
                 self.handle_hash_tie(core, from, index, hash);
             }
-            HashMessage::Answer { index, hash } => self.on_hash(core, now, from, index, Some(hash)),
-            HashMessage::Quarantined { index } => self.on_hash(core, now, from, index, None),
-            HashMessage::Ask { .. }
-            | HashMessage::Verdict { .. }
-            | HashMessage::Undecided { .. }
-            | HashMessage::Wants => {}
+            Answer { index, hash } => self.handle_member_hash(core, now, from, index, Some(hash)),
+            Quarantined { index } => self.handle_member_hash(core, now, from, index, None),
+            Ask { .. } | Verdict { .. } | Undecided { .. } | Wants => {}
         }
     }
 
     /// On the leader: records a member's state hash, and acts on the result of the comparison.
-    fn on_hash(
+    fn handle_member_hash(
         &mut self,
         core: &mut Core,
         now: Time,
@@ -155,7 +156,7 @@ impl Replica {
             HashComparison::Equal => {}
             HashComparison::Diverged { majority_hash, members } => {
                 for &member in members.iter().filter(|&&member| member != own) {
-                    let verdict = HashMessage::Verdict { index, hash: majority_hash };
+                    let verdict = StateHashMessage::Verdict { index, hash: majority_hash };
                     self.send_hash_message(core, member, verdict);
                 }
                 if members.contains(&own) {
@@ -163,10 +164,11 @@ impl Replica {
                 }
             }
             HashComparison::NoMajority => {
-                core.divergences += 1;
+                core.replica_divergence_count += 1;
                 let Some(hash) = self.divergence.hashes.hash_at(index) else { return };
                 for member in self.raft.configuration().members().filter(|&member| member != own) {
-                    self.send_hash_message(core, member, HashMessage::Undecided { index, hash });
+                    let undecided = StateHashMessage::Undecided { index, hash };
+                    self.send_hash_message(core, member, undecided);
                 }
             }
         }
@@ -218,7 +220,7 @@ impl Replica {
         let Some(own) = self.divergence.hashes.hash_at(index) else { return };
         let hashes = VecMap::from_iter([(core.config.node, own), (leader, hash)]);
         self.divergence.hashes.record_mismatch(index, hashes);
-        core.divergences += 1;
+        core.replica_divergence_count += 1;
         self.log_divergence(&HashComparison::NoMajority);
     }
 
@@ -232,36 +234,36 @@ impl Replica {
             "the state of this replica is not that of the majority: it serves nothing until it has \
              the leader's. If this comes again, replace this node, and check its memory"
         );
-        core.divergences += 1;
-        self.enter_quarantine(core, now);
+        core.replica_divergence_count += 1;
+        self.quarantine_diverged_state(core, now);
     }
 
     /// Quarantines a replica because the entries that its state needs next are gone.
-    pub(crate) fn quarantine_for_gap(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn quarantine_for_log_gap(&mut self, core: &mut Core, now: Time) {
         tracing::info!(
             group = %self.group,
             core = %core.config.core,
             "the log has no more what this replica's state goes on with: it waits for its leader's state"
         );
-        self.enter_quarantine(core, now);
+        self.quarantine_diverged_state(core, now);
     }
 
-    fn enter_quarantine(&mut self, core: &mut Core, now: Time) {
+    fn quarantine_diverged_state(&mut self, core: &mut Core, now: Time) {
         self.divergence.quarantine =
-            Some(Box::new(Quarantine { repair_snapshot: None, leader_seen_at: now }));
+            Some(Box::new(QuarantineState { repair_snapshot: None, leader_seen_at: now }));
         self.divergence.repair_backoff.record_quarantine(now, core.config.election_timeout);
         self.raft.bar(true);
         self.refuse_all_requests(core);
-        self.hand_over(core, now);
+        self.hand_over_leadership(core, now);
     }
 
     /// Continues the repair of a quarantined replica: transfers its leadership, or requests the leader's state.
     fn try_repair(&mut self, core: &mut Core, now: Time) {
         self.campaign_if_leaderless(core, now);
         if self.is_leader() {
-            return self.hand_over(core, now);
+            return self.hand_over_leadership(core, now);
         }
-        let waits = self.download.is_active()
+        let waits = self.incoming_snapshot.is_active()
             || core.snapshots.is_writing(self.group)
             || self.divergence.quarantine.as_ref().is_some_and(|it| it.repair_snapshot.is_some());
         let timeout = core.config.election_timeout;
@@ -272,26 +274,26 @@ impl Replica {
             && self.divergence.repair_backoff.try_attempt(now, timeout)
         {
             self.log_repair_attempt(leader);
-            self.send_hash_message(core, leader, HashMessage::Wants);
+            self.send_hash_message(core, leader, StateHashMessage::Wants);
         }
     }
 
     fn campaign_if_leaderless(&mut self, core: &Core, now: Time) {
         let is_led = self.is_leader() || self.raft.leader().is_some_and(|it| core.peers.is_up(it));
         let Some(quarantine) = &mut self.divergence.quarantine else { return };
-        let timeout = Micros(core.config.election_timeout.0 * CAMPAIGN_AFTER_TIMEOUTS);
+        let timeout = Micros(core.config.election_timeout.0 * CAMPAIGN_DELAY_IN_TIMEOUTS);
         if is_led {
             quarantine.leader_seen_at = now;
         } else if now.since(quarantine.leader_seen_at) >= timeout
             && !is_planted(PlantedBug::QuarantinedWithholdsLog)
         {
-            self.raft.stand_in(now, &mut self.output);
+            self.raft.stand_in(now, &mut self.raft_output);
         }
     }
 
     fn log_repair_attempt(&self, leader: NodeId) {
         let (group, attempts) = (self.group, self.divergence.repair_backoff.attempts());
-        if self.divergence.repair_backoff.needs_attention() {
+        if self.divergence.repair_backoff.has_too_many_attempts() {
             tracing::error!(
                 %group,
                 %leader,
@@ -305,24 +307,24 @@ impl Replica {
         }
     }
 
-    /// Stores the leader's snapshot, now durable on this node, until it can replace the quarantined state.
+    /// Keeps the leader's snapshot, now durable on this node, until it can replace this replica's diverged state.
     pub(crate) fn store_repair_snapshot(&mut self, meta: SnapshotMeta, install: PendingInstall) {
         if let Some(quarantine) = &mut self.divergence.quarantine {
             quarantine.repair_snapshot = Some((meta, install));
         }
     }
 
-    fn send_hash_message(&self, core: &mut Core, to: NodeId, message: HashMessage) {
+    fn send_hash_message(&self, core: &mut Core, to: NodeId, message: StateHashMessage) {
         core.peers.send_body(to, self.group, self.raft.term(), &PeerBody::State(message));
     }
 }
 
 impl HashCheckSchedule {
-    /// Adds the replica at `i` to the pending ones, if it has hashes to compare or is quarantined.
-    pub(crate) fn schedule(&mut self, host: &mut Host, now: Time, i: usize) {
+    /// Queues replica `i` for the next divergence check, if it has state hashes to compare or is quarantined.
+    pub(crate) fn schedule_check_if_needed(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        if !replica.divergence.is_scheduled && replica.needs_hash_check() {
-            replica.divergence.is_scheduled = true;
+        if !replica.divergence.is_hash_check_scheduled && replica.needs_hash_check() {
+            replica.divergence.is_hash_check_scheduled = true;
             self.pending_replicas.push(i);
             self.next_check_at.get_or_insert(now + host.core.config.election_timeout);
         }
@@ -334,9 +336,9 @@ impl HashCheckSchedule {
             return;
         }
         for i in std::mem::take(&mut self.pending_replicas) {
-            host.touch(i).divergence.is_scheduled = false;
+            host.schedule_replica(i).divergence.is_hash_check_scheduled = false;
             if host.replicas[i].compare_hashes(&mut host.core, now) {
-                host.replicas[i].divergence.is_scheduled = true;
+                host.replicas[i].divergence.is_hash_check_scheduled = true;
                 self.pending_replicas.push(i);
             }
         }
@@ -351,8 +353,8 @@ impl HashCheckSchedule {
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
             if replica.is_leader() && replica.raft.configuration().is_member(node) {
-                replica.divergence.hashes.clear_request();
-                self.schedule(host, now, i);
+                replica.divergence.hashes.forget_hash_request();
+                self.schedule_check_if_needed(host, now, i);
             }
         }
     }

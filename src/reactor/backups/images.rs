@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use sunstar_base::{Index, Slot};
-use sunstar_kv::{BackupView, GarbageQueue, Machine, SNAPSHOT_PAGE_COUNT, SlotPieces};
+use sunstar_kv::{BackupView, GarbageQueue, Machine, SNAPSHOT_PAGE_COUNT, SlotChunkProducer};
 use sunstar_wire::backup::{FetchReply, FetchRequest};
 
-/// The maximum number of confirmed images per backup: the one being copied, the last one stored, and one whose copy was
-/// interrupted in between.
+/// The most in-memory snapshots (images) that a group keeps for one backup once it has confirmed them: the one being
+/// copied, the last one stored, and one in between whose copy was interrupted.
 const IMAGES_MAX: usize = 3;
 
 /// The approximate limit on chunk bytes in one reply. It may be exceeded by one key and value.
@@ -20,11 +20,11 @@ pub(super) struct BackupImages {
     /// The confirmed images, oldest first. The last one is being copied; the earlier ones are bases for diffs.
     confirmed_images: Vec<BackupView>,
     /// The slot that the last reply sent only in part, and its remaining chunks.
-    partial_slot: Option<(Slot, SlotPieces)>,
-    /// The number of pages of the newest image already sent. A backup fetches slots in order, each only once.
-    sent_pages: usize,
-    /// The pages of the backup's newest confirmed image below this number may have been freed to save memory.
-    freed_pages_end: usize,
+    partial_slot: Option<(Slot, SlotChunkProducer)>,
+    /// How many pages of the newest snapshot were sent. A count suffices, as a backup fetches each slot once, in order.
+    sent_page_count: usize,
+    /// In the backup's newest confirmed snapshot, the slot pages `0..freed_below_page` may be freed to save memory.
+    freed_below_page: usize,
 }
 
 impl BackupImages {
@@ -32,21 +32,21 @@ impl BackupImages {
         self.unconfirmed_image.is_none() && self.confirmed_images.is_empty()
     }
 
-    pub(super) fn pin(&mut self, image: BackupView, garbage: &mut GarbageQueue) {
+    pub(super) fn pin_image(&mut self, image: BackupView, garbage: &mut GarbageQueue) {
         self.resolve_pinned(None, garbage);
         self.unconfirmed_image = Some(image);
     }
 
-    /// Keeps the unconfirmed copy-on-write image if the backup has confirmed its applied index, or else discards it.
+    /// Keeps the snapshot just taken for a backup if its log index is the one the backup `confirmed`; else frees it.
     pub(super) fn resolve_pinned(&mut self, confirmed: Option<Index>, garbage: &mut GarbageQueue) {
         let Some(image) = self.unconfirmed_image.take() else { return };
         if confirmed != Some(image.applied_index()) {
             return garbage.add_backup_view(image);
         }
-        (self.partial_slot, self.sent_pages, self.freed_pages_end) = (None, 0, 0);
+        (self.partial_slot, self.sent_page_count, self.freed_below_page) = (None, 0, 0);
         self.confirmed_images.push(image);
         if self.confirmed_images.len() > IMAGES_MAX {
-            // Keep the oldest image: slots that no interrupted backup has copied yet are still compared against it.
+            // Drop the second-oldest snapshot. The oldest is still the diff base for slots that were not copied since.
             garbage.add_backup_view(self.confirmed_images.remove(1));
         }
     }
@@ -54,36 +54,44 @@ impl BackupImages {
     pub(super) fn keep_newest(&mut self, count: usize, garbage: &mut GarbageQueue) {
         let surplus = self.confirmed_images.len().saturating_sub(count);
         self.confirmed_images.drain(..surplus).for_each(|image| garbage.add_backup_view(image));
-        // Mark the whole image as sent, because the backup drops its older images only after storing the newest in full.
+        // A backup gives up all older snapshots only once it has stored all of the newest, so mark that one as fully sent.
         if count <= 1 {
-            (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGE_COUNT);
+            (self.partial_slot, self.sent_page_count) = (None, SNAPSHOT_PAGE_COUNT);
         }
     }
 
-    /// Measures how much of `pages` the live `state`, if available, has overwritten. Returns the bytes that only the
-    /// backup's copy-on-write images hold, and the number of images.
-    pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> (u64, u64) {
+    /// Returns the bytes that only the backup's copy-on-write snapshots keep in memory, and the number of snapshots. If
+    /// the live `state` is given, first measures again how much of `pages` it has overwritten.
+    pub(super) fn measure_retained_bytes(
+        &mut self,
+        state: Option<&Machine>,
+        pages: &Range<usize>,
+    ) -> (u64, u64) {
         let (mut bytes, mut count) = (0, 0);
         for image in self.confirmed_images.iter_mut().chain(&mut self.unconfirmed_image) {
             if let Some(machine) = state {
-                image.measure_overwritten(machine, pages.clone());
+                image.measure_overwritten_bytes(machine, pages.clone());
             }
             (bytes, count) = (bytes + image.overwritten_bytes(), count + 1);
         }
         (bytes, count)
     }
 
-    /// Frees about `bytes` of the pages that are kept only to find differences. Returns the bytes
-    /// freed.
-    pub(super) fn free_diff_pages(&mut self, bytes: u64, garbage: &mut GarbageQueue) -> u64 {
+    /// Frees about `bytes` of old data that is kept only to compute an incremental backup. Returns the bytes freed.
+    pub(super) fn free_pages_kept_for_diffs(
+        &mut self,
+        bytes: u64,
+        garbage: &mut GarbageQueue,
+    ) -> u64 {
         let Some((last, earlier)) = self.confirmed_images.split_last_mut() else { return 0 };
         let mut freed = 0;
         for image in earlier {
             freed += image.release(0..SNAPSHOT_PAGE_COUNT, bytes.saturating_sub(freed), garbage);
         }
-        let freed_last = last.release(0..self.sent_pages, bytes.saturating_sub(freed), garbage);
+        let freed_last =
+            last.release(0..self.sent_page_count, bytes.saturating_sub(freed), garbage);
         if freed_last > 0 {
-            self.freed_pages_end = self.sent_pages;
+            self.freed_below_page = self.sent_page_count;
         }
         freed + freed_last
     }
@@ -92,23 +100,23 @@ impl BackupImages {
     /// pages are kept for computing incremental changes.
     pub(super) fn abandon(&mut self, garbage: &mut GarbageQueue) {
         self.resolve_pinned(None, garbage);
-        (self.partial_slot, self.sent_pages) = (None, SNAPSHOT_PAGE_COUNT);
-        self.free_diff_pages(u64::MAX, garbage);
+        (self.partial_slot, self.sent_page_count) = (None, SNAPSHOT_PAGE_COUNT);
+        self.free_pages_kept_for_diffs(u64::MAX, garbage);
     }
 
     /// Returns the next chunks; `None` if the requested image or partly sent slot is no longer available.
-    pub(super) fn fetch(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
-        let (image, earlier) =
-            self.confirmed_images.split_last().filter(|it| it.0.applied_index() == fetch.index)?;
+    pub(super) fn fetch_chunks(&mut self, fetch: &FetchRequest) -> Option<FetchReply<Vec<u8>>> {
+        let snapshots = self.confirmed_images.split_last();
+        let (image, earlier) = snapshots.filter(|it| it.0.applied_index() == fetch.index)?;
         let mut bytes_left = (fetch.bytes as usize).clamp(1, FETCH_BYTES_MAX);
         let mut fetched = FetchReply { slots_done: 0, chunks: Vec::new() };
         // Refuse to read a part of the backup image that was freed to save memory, as its slots would appear empty.
-        let mut pages = fetch.slots.iter().map(|&(slot, _)| BackupView::page_of_slot(slot));
-        if pages.any(|page| page < self.freed_pages_end) {
+        let mut pages = fetch.slots.iter().map(|&(slot, _)| BackupView::page_index_of_slot(slot));
+        if pages.any(|page| page < self.freed_below_page) {
             return None;
         }
         for &(slot, stored) in &fetch.slots {
-            self.sent_pages = self.sent_pages.max(BackupView::page_of_slot(slot));
+            self.sent_page_count = self.sent_page_count.max(BackupView::page_index_of_slot(slot));
             let mut round = if fetched.slots_done == 0 && fetch.next_chunk > 0 {
                 let wanted = (slot, fetch.next_chunk);
                 self.partial_slot.take_if(|it| (it.0, it.1.sequence()) == wanted)?.1
@@ -118,7 +126,7 @@ impl BackupImages {
             } else {
                 image.slot_chunks(slot, earlier.iter().rfind(|it| it.content_hash(slot) == stored))
             };
-            let mut chunk = round.next_piece(bytes_left).expect("the round is unfinished");
+            let mut chunk = round.next_chunk(bytes_left).expect("the round is unfinished");
             chunk.shrink_to_fit();
             bytes_left = bytes_left.saturating_sub(chunk.len());
             fetched.chunks.push(chunk);

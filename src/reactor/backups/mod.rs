@@ -12,7 +12,7 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_kv::{Machine, SlotState};
 use sunstar_wire::backup::{
-    BackupRequest, BackupStep, PAUSE_MAX, PinnedSnapshotInfo, SNAPSHOT_LIFETIME,
+    BackupRequest, BackupStep, PinnedSnapshotInfo, SNAPSHOT_LIFETIME, WRITE_PAUSE_MAX,
 };
 use sunstar_wire::client::Outcome;
 
@@ -22,7 +22,7 @@ use crate::host::Host;
 use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::replica::Replica;
 use crate::state::clients::answers::ReplyContext;
-use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
+use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
 /// The maximum number of concurrent backups of one group.
 const BACKUPS_MAX: usize = 4;
@@ -35,7 +35,7 @@ const NO_IMAGE_REFUSAL: Refusal = (
     "the node no longer has the state at the cut: it restarted, or needed the memory",
 );
 const OVERLOADED_REFUSAL: Refusal = (Outcome::Overloaded, "the node has too much to send");
-const TOO_MANY_BACKUPS: Refusal = (
+const TOO_MANY_BACKUPS_REFUSAL: Refusal = (
     Outcome::Overloaded,
     "four other backups are running, or were interrupted in the last two minutes",
 );
@@ -48,7 +48,7 @@ pub(crate) struct Backups {
     deadline: Option<Time>,
     /// Whether any backup was pausing writes at the start of this event-loop turn.
     pauses_writes: bool,
-    /// The backups' requests for a copy-on-write state image. They wait until the leader has applied its proposals.
+    /// Backups' requests for an in-memory snapshot, which wait until the leader has applied all that it proposed.
     pending_image_requests: VecMap<(GroupId, u64), Waiter>,
 }
 
@@ -58,9 +58,10 @@ struct BackupSession {
     paused_until: Option<Time>,
     expires_at: Time,
     images: BackupImages,
-    /// When the backup last pinned an image or fetched chunks.
+    /// When the backup last requested an in-memory snapshot of the group, or fetched data from one.
     last_read_at: Time,
-    /// Whether a copy-on-write image for this backup was dropped to save memory. Later ones throttle writes instead.
+    /// Whether this backup has already lost a copy-on-write snapshot for lack of memory. If so, the next shortage
+    /// throttles writes instead of dropping another.
     had_image_dropped: bool,
 }
 
@@ -74,26 +75,27 @@ impl Backups {
         self.deadline
     }
 
-    pub(crate) fn has_images(&self) -> bool {
+    pub(crate) fn holds_cow_images(&self) -> bool {
         !self.sessions.is_empty()
     }
 
-    /// Measures the given `pages` of the backups' state images, and appends each backup's memory cost to `costs`.
-    pub(crate) fn measure_images<'a>(
+    /// Appends to `costs` the memory held by each backup's copy-on-write snapshots, remeasuring only the given `pages`.
+    pub(crate) fn measure_cow_images<'a>(
         &mut self,
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
         pages: &Range<usize>,
-        costs: &mut Vec<ImageCost>,
+        costs: &mut Vec<CowImageMemoryCost>,
     ) {
         for (&(group, backup), session) in &mut self.sessions {
             let machine = state(group);
-            let (bytes, count) = session.images.measure(machine, pages);
+            let (bytes, count) = session.images.measure_retained_bytes(machine, pages);
             let bytes_max = bytes + count * machine.map_or(0, Machine::bytes);
-            let is_pinned =
+            let is_undroppable =
                 session.had_image_dropped && now.since(session.last_read_at) < IDLE_TIMEOUT;
-            let used_for = ImageUse::Backup(backup);
-            costs.push(ImageCost { group, used_for, bytes, bytes_max, is_pinned });
+            let purpose = CowImagePurpose::Backup(backup);
+            let cost = CowImageMemoryCost { group, purpose, bytes, bytes_max, is_undroppable };
+            costs.push(cost);
         }
     }
 
@@ -116,32 +118,35 @@ impl Backups {
         }
         let result = match (step, session) {
             (BackupStep::PinSnapshot { proposal_pause }, _) => {
-                match self.queue_pin_request(host, now, key, proposal_pause, waiting) {
+                match self.queue_image_request(host, now, key, proposal_pause, waiting) {
                     Ok(()) => return,
                     Err(refusal) => Err(refusal),
                 }
             }
             (_, None) => Err(NO_IMAGE_REFUSAL),
-            (BackupStep::Resume { keep_index }, Some(session)) => {
+            (BackupStep::Resume { snapshot_index_to_keep }, Some(session)) => {
                 session.paused_until = None;
-                session.images.resolve_pinned(keep_index, &mut host.core.garbage);
+                let garbage = &mut host.core.states_to_free;
+                session.images.resolve_pinned(snapshot_index_to_keep, garbage);
                 Ok(Vec::new())
             }
             (BackupStep::Fetch(_), _) if host.core.outbox.replies.is_full() => {
                 Err(OVERLOADED_REFUSAL)
             }
-            (BackupStep::Fetch(fetch), Some(session)) => {
-                session.images.fetch(&fetch).map(|fetched| fetched.encode()).ok_or(NO_IMAGE_REFUSAL)
-            }
+            (BackupStep::Fetch(fetch), Some(session)) => session
+                .images
+                .fetch_chunks(&fetch)
+                .map(|fetched| fetched.encode())
+                .ok_or(NO_IMAGE_REFUSAL),
             (BackupStep::KeepSnapshots { count }, Some(session)) => {
-                session.images.keep_newest(count.into(), &mut host.core.garbage);
+                session.images.keep_newest(count.into(), &mut host.core.states_to_free);
                 Ok(Vec::new())
             }
         };
-        answer_backup(host, waiting, group, result);
+        reply_to_backup_request(host, waiting, group, result);
     }
 
-    fn queue_pin_request(
+    fn queue_image_request(
         &mut self,
         host: &Host,
         now: Time,
@@ -149,16 +154,16 @@ impl Backups {
         pause: Micros,
         waiting: Waiter,
     ) -> Result<(), Refusal> {
-        host.client_replica_index(group).ok_or(NO_REPLICA_REFUSAL)?;
+        host.client_facing_replica_index(group).ok_or(NO_REPLICA_REFUSAL)?;
         let Backups { sessions, pending_image_requests, .. } = self;
         let others = sessions.iter().filter(|&(other, _)| other.0 == group && *other != key);
         if others.count() >= BACKUPS_MAX {
-            return Err(TOO_MANY_BACKUPS);
+            return Err(TOO_MANY_BACKUPS_REFUSAL);
         }
         let session = sessions.entry(key).or_default();
         session.expires_at = now + SNAPSHOT_LIFETIME;
         if pause > Micros(0) {
-            session.paused_until = Some(now + pause.min(PAUSE_MAX));
+            session.paused_until = Some(now + pause.min(WRITE_PAUSE_MAX));
         }
         pending_image_requests.insert(key, waiting);
         Ok(())
@@ -173,8 +178,8 @@ impl Backups {
         sessions.retain(|key, session| {
             session.paused_until.take_if(|until| *until <= now);
             if session.expires_at <= now {
-                session.images.resolve_pinned(None, &mut core.garbage);
-                session.images.keep_newest(0, &mut core.garbage);
+                session.images.resolve_pinned(None, &mut core.states_to_free);
+                session.images.keep_newest(0, &mut core.states_to_free);
                 pending_image_requests.remove(key);
             }
             !session.images.is_empty() || pending_image_requests.contains_key(key)
@@ -190,50 +195,52 @@ impl Backups {
         }
         for (key @ (group, _), waiting) in std::mem::take(&mut self.pending_image_requests) {
             let Some(i) = host.index_of(group) else {
-                answer_backup(host, waiting, group, Err(NO_REPLICA_REFUSAL));
+                reply_to_backup_request(host, waiting, group, Err(NO_REPLICA_REFUSAL));
                 continue;
             };
             let replica = &host.replicas[i];
             let session = self.sessions.get_mut(&key).expect("kept while a request waits");
             let is_paused = session.paused_until.is_some();
-            // Take no image while a transaction locks a slot range: a restore can only finish per-slot transactions.
+            // Delay the snapshot while a transaction locks a whole slot range, because a restore could not finish it.
             let is_busy = replica.machine.is_suspended() || replica.machine.has_locked_range();
             if is_paused && replica.has_unapplied_proposals() || is_busy {
                 self.pending_image_requests.insert(key, waiting);
                 continue;
             }
-            session.images.pin(replica.machine.backup_view(), &mut host.core.garbage);
+            let view = replica.machine.backup_view();
+            session.images.pin_image(view, &mut host.core.states_to_free);
             let pinned = replica.backup_image_info(is_paused);
-            answer_backup(host, waiting, group, Ok(pinned.encode()));
+            reply_to_backup_request(host, waiting, group, Ok(pinned.encode()));
         }
     }
 
-    /// Frees about `bytes` of the pages that a backup keeps only for incremental diffs. Returns the bytes freed.
+    /// Frees about `bytes` of the old data that a backup keeps only to compute its next diff. Returns the bytes freed.
     pub(crate) fn release(&mut self, core: &mut Core, key: (GroupId, u64), bytes: u64) -> u64 {
-        let session = self.sessions.get_mut(&key);
-        session.map_or(0, |session| session.images.free_diff_pages(bytes, &mut core.garbage))
+        let Some(session) = self.sessions.get_mut(&key) else { return 0 };
+        session.images.free_pages_kept_for_diffs(bytes, &mut core.states_to_free)
     }
 
     /// Drops the image of a group that a backup is copying. The backup then retries with a new image.
-    pub(crate) fn drop_image(&mut self, core: &mut Core, key: (GroupId, u64)) {
+    pub(crate) fn drop_cow_image(&mut self, core: &mut Core, key: (GroupId, u64)) {
         if let Some(session) = self.sessions.get_mut(&key) {
-            session.images.abandon(&mut core.garbage);
+            session.images.abandon(&mut core.states_to_free);
         }
-        // Record the dropped image for all groups of this backup. Otherwise the backup could fail once for each group.
+        // Flag all groups of this backup, so that from now on they throttle writes instead of dropping their snapshots.
+        // Otherwise the backup could fail once for each group.
         for (_, session) in self.sessions.iter_mut().filter(|(other, _)| other.1 == key.1) {
             session.had_image_dropped = true;
         }
     }
 }
 
-fn answer_backup(
+fn reply_to_backup_request(
     host: &mut Host,
     waiting: Waiter,
     group: GroupId,
     result: Result<Vec<u8>, Refusal>,
 ) {
     let context = ReplyContext { group, epoch: host.core.map.epoch, leader: host.leader_of(group) };
-    let number = i64::from(host.core.has_image_pressure());
+    let number = i64::from(host.core.is_cow_memory_high());
     host.core.outbox.answer(waiting, result.map(|value| (number, value)), context);
 }
 
@@ -245,7 +252,7 @@ impl Replica {
 
     fn backup_image_info(&self, is_paused: bool) -> PinnedSnapshotInfo {
         let machine = &self.machine;
-        let timed = |slot| (slot, machine.wall_clock_offset_ms(slot));
+        let timed = |slot| (slot, machine.log_to_wall_ms(slot));
         let frozen =
             machine.migrating_slots().filter(|it| matches!(it.1, SlotState::Frozen { .. }));
         PinnedSnapshotInfo {

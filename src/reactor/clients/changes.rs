@@ -20,15 +20,15 @@ use super::Invalidations;
 use crate::host::Host;
 
 impl Invalidations {
-    /// Turns key change reports for client-side caching on or off, including which groups they fully cover.
+    /// Turns reporting for client-side caching on or off: which keys changed, and for which groups none are missed.
     pub(crate) fn set_enabled(&mut self, host: &mut Host, wanted: bool) {
-        self.pending = wanted.then(Vec::new);
+        self.unsent_key_changes = wanted.then(Vec::new);
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
             replica.requests.reports_key_changes = None;
             if wanted {
                 replica.machine.track_key_changes();
-                host.touch(i);
+                host.schedule_replica(i);
             } else {
                 replica.machine.stop_tracking_changes();
             }
@@ -37,14 +37,14 @@ impl Invalidations {
 
     /// Collects client cache invalidations from a replica: the changed keys, and whether the replica sees every change.
     pub(crate) fn collect(&mut self, host: &mut Host, i: usize) {
-        let Some(changes) = &mut self.pending else { return };
+        let Some(changes) = &mut self.unsent_key_changes else { return };
         let replica = &mut host.replicas[i];
-        // The changes of a secondary lane are reported by the replica that has the group's state machine.
-        if replica.lanes.is_stateless() {
+        // A multi-leader group's extra Raft log has no keys. The replica with the state machine reports the changes.
+        if replica.lanes.has_no_state_machine() {
             return;
         }
         let is_told = replica.receives_all_entries(host.core.config.node)
-            && host.merge_queues.all_lanes_get_entries(&replica.lanes, replica.group);
+            && host.merge_queues.are_all_lanes_replicating(&replica.lanes, replica.group);
         if replica.machine.track_key_changes() {
             changes.push(Change::Any);
         }

@@ -19,16 +19,16 @@ use crate::effects::Effects;
 #[derive(Default)]
 pub(crate) struct Invalidations {
     /// The invalidations of this event-loop turn; `None` unless clients cache values.
-    pending: Option<Vec<Change>>,
+    unsent_key_changes: Option<Vec<Change>>,
 }
 
 impl Invalidations {
     pub(crate) fn is_enabled(&self) -> bool {
-        self.pending.is_some()
+        self.unsent_key_changes.is_some()
     }
 
-    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
-        if let Some(pending) = &mut self.pending {
+    pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
+        if let Some(pending) = &mut self.unsent_key_changes {
             effects.invalidations.append(pending);
         }
     }

@@ -1,8 +1,8 @@
 //! Rejects writes when memory or disk is full.
 //!
-//! A full group imports no slots, so the map may assign it slots that another group keeps serving during the shortage.
-//! `WrongSlot` is only returned when an entry is applied, and a rejected frame never enters the log. So the rejection
-//! itself lists the slots that are served elsewhere, and the client redirects its commands.
+//! A full group cannot import slots, so a client may send it writes for a slot that the old owner still serves. The
+//! usual `WrongSlot` redirect is produced when a log entry is applied, but a rejected write is never logged. So the
+//! rejection itself lists the slots that are served elsewhere, and the client redirects its commands.
 
 use sunstar_base::{GroupId, Micros, SlotSet, Time};
 use sunstar_placement::ShardMap;
@@ -14,8 +14,8 @@ use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
-use crate::state::clients::Outbox;
-use crate::state::movement::state::{NO_GROUP, runs_of};
+use crate::state::clients::ClientReplyOutbox;
+use crate::state::movement::state::{NO_GROUP, to_slot_ranges};
 
 /// How long writes are still accepted after a majority's disks have filled. Meanwhile followers append to their
 /// reserved log space, and their next snapshot may free enough.
@@ -42,15 +42,15 @@ impl Replica {
         now: Time,
     ) -> bool {
         if core.persistence.is_full() {
-            // Reject before forwarding to a secondary lane, which has no state machine and so cannot compute slot
-            // redirects.
+            // Reject here if some keys need a redirect. The group's extra Raft log (lane), which would otherwise get
+            // the request, has no state machine and so cannot tell which slots have moved.
             lane.is_some() && !self.slot_redirects(frame, &core.map).is_empty()
         } else {
             self.full_disks_block_quorum(FULL_DISK_GRACE, now)
         }
     }
 
-    /// Rejects a frame, listing the slots in it that other groups serve.
+    /// Rejects a batch of commands, and tells the client which of their slots are now served by other groups.
     pub(super) fn reject_with_redirects(
         &self,
         core: &mut Core,
@@ -60,14 +60,14 @@ impl Replica {
     ) {
         let (elsewhere, context) =
             (self.slot_redirects(frame, &core.map), self.reply_context(core));
-        let Outbox { executor, replies } = &mut core.outbox;
+        let ClientReplyOutbox { executor, replies } = &mut core.outbox;
         executor.reject_with_redirects(waiting, outcome, &elsewhere, context, replies);
     }
 
     /// Returns the frame's slots that this group does not serve, each with the group to try instead.
     fn slot_redirects(&self, frame: &Frame<'_>, map: &ShardMap) -> Vec<SlotRun> {
-        // A secondary lane has no state machine, so it does not know which slots are served.
-        if self.lanes.is_stateless() || is_planted(PlantedBug::FullOwnerHidesSlots) {
+        // A replica of a multi-leader group's extra log has no state machine, so it cannot tell which slots moved.
+        if self.lanes.has_no_state_machine() || is_planted(PlantedBug::FullOwnerHidesSlots) {
             return Vec::new();
         }
         let wanted: SlotSet = match parse_request(frame) {
@@ -77,6 +77,6 @@ impl Replica {
         };
         let away = wanted.without(self.machine.served_slots());
         let redirects = away.map(|slot| (slot, self.slots.redirect_target(self.group, slot, map)));
-        runs_of(redirects.filter(|&(_, group)| group != NO_GROUP))
+        to_slot_ranges(redirects.filter(|&(_, group)| group != NO_GROUP))
     }
 }

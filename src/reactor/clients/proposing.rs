@@ -5,6 +5,7 @@ use sunstar_raft::ProposeError;
 use sunstar_wire::client::Outcome;
 
 use crate::core::Core;
+use crate::messages::requests::Proposal;
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 
@@ -13,8 +14,10 @@ impl Replica {
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, wall: WallTime) {
         self.propose_queued_control(core, now, wall);
         let is_leader = self.is_leader();
-        // A group accepts commands only once it has adopted a shard map. A secondary lane (extra Raft log) adopts none.
-        let awaits_epoch = is_leader && !self.slots.has_adopted_map() && !self.lanes.is_stateless();
+        // Commands wait until the group has applied its first shard map. A multi-leader group's extra logs have no
+        // state to apply one to, so they do not wait.
+        let awaits_epoch =
+            is_leader && !self.slots.has_adopted_map() && !self.lanes.has_no_state_machine();
         if self.awaits_leader() || awaits_epoch {
             return;
         }
@@ -22,25 +25,24 @@ impl Replica {
             return self.reject_for_full_disk(core);
         }
         let waits = if is_leader {
-            !self.prepare_size_limit(core, now)
+            !self.reserve_for_queued_commands(core, now)
         } else {
-            self.delays_lane_commands()
+            self.commands_await_memory()
         };
         if waits {
             return;
         }
-        while let Some(mut proposal) = self.requests.queue.pop() {
-            self.append_size_limit(core, now, &mut proposal.payload);
-            let payload = Bytes::from(std::mem::take(&mut proposal.payload));
-            match self.raft.propose(now, wall, payload, &mut self.output) {
-                Ok((term, index)) => self.requests.proposed.push(term, index, proposal.waiters),
-                Err(error) => self.refuse_all(core, &proposal.waiters, outcome_of(error)),
+        while let Some(Proposal { mut payload, waiters }) = self.requests.queue.pop() {
+            self.append_size_limit(core, now, &mut payload);
+            match self.raft.propose(now, wall, Bytes::from(payload), &mut self.raft_output) {
+                Ok((term, index)) => self.requests.proposed_entries.push(term, index, waiters),
+                Err(error) => self.refuse_all(core, &waiters, propose_error_to_outcome(error)),
             }
         }
     }
 }
 
-fn outcome_of(error: ProposeError) -> Outcome {
+fn propose_error_to_outcome(error: ProposeError) -> Outcome {
     match error {
         ProposeError::NotLeader { .. } => Outcome::NotLeader,
         ProposeError::Overloaded => Outcome::Overloaded,

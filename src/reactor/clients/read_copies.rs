@@ -9,33 +9,33 @@ const SWEEP_INTERVAL: Micros = Micros::from_secs(2);
 
 /// Records whether the replica at `i` keeps data between reads, such as a large reply, and schedules its expiry.
 #[inline]
-pub(crate) fn track_read_copies(host: &mut Host, now: Time, i: usize) {
-    let (replica, copies) = (&host.replicas[i], &mut host.core.read_copies);
+pub(crate) fn schedule_read_buffer_expiry(host: &mut Host, now: Time, i: usize) {
+    let (replica, copies) = (&host.replicas[i], &mut host.core.read_buffers);
     if replica.machine.has_read_buffers() {
-        copies.groups.insert(replica.group, replica.machine.trial_run_copy_bytes());
-        copies.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
+        copies.groups.insert(replica.group, replica.machine.scratch_copy_bytes());
+        copies.next_expiry_check_at.get_or_insert(now + SWEEP_INTERVAL);
     } else if !copies.groups.is_empty() && !replica.machine.is_suspended() {
         copies.groups.remove(&replica.group);
     }
 }
 
 #[inline]
-pub(crate) fn expire_read_copies(host: &mut Host, now: Time) {
-    if host.core.read_copies.sweep_at.take_if(|at| *at <= now).is_some() {
-        sweep_read_copies(host, now);
+pub(crate) fn expire_read_buffers_if_due(host: &mut Host, now: Time) {
+    if host.core.read_buffers.next_expiry_check_at.take_if(|at| *at <= now).is_some() {
+        expire_read_buffers(host, now);
     }
 }
 
-fn sweep_read_copies(host: &mut Host, now: Time) {
-    for group in host.core.read_copies.groups.keys().copied().collect::<Vec<_>>() {
+fn expire_read_buffers(host: &mut Host, now: Time) {
+    for group in host.core.read_buffers.groups.keys().copied().collect::<Vec<_>>() {
         let Some(i) = host.index_of(group) else {
-            host.core.read_copies.groups.remove(&group);
+            host.core.read_buffers.groups.remove(&group);
             continue;
         };
         let time = host.log_time(i, now);
         host.replicas[i].machine.expire_read_buffers(time);
-        track_read_copies(host, now, i);
+        schedule_read_buffer_expiry(host, now, i);
     }
-    let copies = &mut host.core.read_copies;
-    copies.sweep_at = (!copies.groups.is_empty()).then_some(now + SWEEP_INTERVAL);
+    let copies = &mut host.core.read_buffers;
+    copies.next_expiry_check_at = (!copies.groups.is_empty()).then_some(now + SWEEP_INTERVAL);
 }

@@ -8,14 +8,14 @@ use sunstar_placement::{META, ShardMap};
 use sunstar_wire::backup::BackupRequest;
 use sunstar_wire::client::{
     FLAG_BY_SLOT, FLAG_ORDERED, Operation, OperationKind, Outcome, Request, RequestBuilder,
-    is_local, parse_request, peek_id_and_group,
+    is_local_connection, parse_request, peek_id_and_group,
 };
 use sunstar_wire::frame::{self, Frame, FrameKind};
 use sunstar_wire::map::{ClusterView, GroupView, NodeView, SlotRun};
 
 use crate::backups::Backups;
 use crate::core::Core;
-use crate::effects::{CoreMessage, CoreSend};
+use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::merging::turn::{admit_commands, lane_for_requests};
 use crate::messages::location::GroupLocation;
@@ -23,7 +23,7 @@ use crate::messages::requests::{ClientOrigin, Waiter};
 use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::clients::answers::ReplyContext;
-use crate::state::clients::blocked_clients::SUSPEND_SESSION;
+use crate::state::clients::blocked_clients::SUSPEND_REQUEST_SESSION_ID;
 use crate::state::clients::queue::payload_of;
 
 /// Routes a frame from a client of this core. A malformed frame closes the connection.
@@ -41,8 +41,8 @@ pub(crate) fn route_client_frame(
     let routed = match frame.kind {
         FrameKind::Backup => BackupRequest::parse(&frame)
             .map(|request| backups.handle_request(host, now, origin, request)),
-        // The node's own gateway has built the frame, and has checked its commands.
-        _ if is_local(connection) => {
+        // Skip validation: this node's own Redis gateway built the frame, and has already checked its commands.
+        _ if is_local_connection(connection) => {
             peek_id_and_group(&frame).map(|to| route_request(host, now, origin, to, &frame))
         }
         _ => parse_request(&frame)
@@ -82,7 +82,7 @@ fn route_request(
 ) {
     let waiting = Waiter { origin, request };
     match frame.kind {
-        FrameKind::MapRequest => answer_map(host, waiting),
+        FrameKind::MapRequest => reply_with_shard_map(host, waiting),
         FrameKind::Read => route_read(host, now, waiting, group, frame),
         _ => route_write(host, now, waiting, group, frame, exceeds_memory(host, group, frame)),
     }
@@ -91,19 +91,19 @@ fn route_request(
 /// Whether a frame must be rejected because memory is full. Opening a session is exempt, since deletes need one.
 fn exceeds_memory(host: &Host, group: GroupId, frame: &Frame<'_>) -> bool {
     host.is_memory_full()
-        && checks_memory_on_arrival(host, group)
+        && checks_oom_before_logging(host, group)
         && matches!(parse_request(frame), Ok(Request::Write(batch)) if !batch.operations().all(|it| cannot_grow_state(&it)))
 }
 
-/// Whether full memory rejects a group's frames before they are logged. If entries carry a state size limit
-/// (allowance), each command is instead checked when it is applied.
-fn checks_memory_on_arrival(host: &Host, group: GroupId) -> bool {
+/// Whether a node that is out of memory rejects the group's writes on arrival, before logging them. In newer cluster
+/// versions it does not: each log entry carries a memory limit, checked as its commands are applied.
+fn checks_oom_before_logging(host: &Host, group: GroupId) -> bool {
     let has_size_limits = |i: usize| host.replicas[i].machine.rules().has_allowances();
     !host.index_of(group).is_some_and(has_size_limits)
         || is_planted(PlantedBug::FullMemoryRefusesFrames)
 }
 
-/// Queues a write frame for its group's log, or rejects or forwards it. `is_memory_full` means that memory is full.
+/// Queues a client's writes for their group's log, or rejects or forwards them.
 pub(super) fn route_write(
     host: &mut Host,
     now: Time,
@@ -127,12 +127,12 @@ fn admit_write(
     frame: &Frame<'_>,
     is_memory_full: bool,
 ) -> Option<usize> {
-    let Some(i) = host.client_replica_index(group) else {
+    let Some(i) = host.client_facing_replica_index(group) else {
         route_elsewhere(&mut host.core, waiting, group, frame);
         return None;
     };
     let (lane, length) = (lane_for_requests(host, i), frame.bytes.len());
-    let is_overloaded = host.exceeds_in_flight(length);
+    let is_overloaded = host.exceeds_in_flight_limit(length);
     if let Err(refusal) = admit_commands(host, i, lane, length) {
         let (context, detail) = (host.replicas[i].reply_context(&host.core), refusal.to_string());
         host.core.outbox.answer(waiting, Err((Outcome::Overloaded, &detail)), context);
@@ -140,7 +140,7 @@ fn admit_write(
     }
     let replica = &mut host.replicas[i];
     let leads = lane.is_some() || replica.is_leader() || replica.awaits_leader();
-    if !leads || replica.is_quarantined() || replica.is_fenced_by_recovery(&host.core) {
+    if !leads || replica.is_quarantined() || replica.awaits_slots_after_recovery(&host.core) {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
     } else if replica.is_memory_stalled() {
         replica.refuse_all(&mut host.core, &[waiting], Outcome::MemoryFull);
@@ -160,12 +160,11 @@ fn admit_write(
     None
 }
 
-/// Whether a frame uses ordered commands (`FLAG_ORDERED`) or script hashes before its group has upgraded to a version
-/// with them. The gateway already knows that version is in force, so the upgrade is imminent, and the client retries
-/// until then.
+/// Whether the frame uses a feature (`FLAG_ORDERED` or script hashes) that its group's version lacks. A gateway uses
+/// these only once the cluster has upgraded, so the group will follow soon; the client retries until then.
 #[inline]
 fn needs_newer_version(replica: &Replica, frame: &Frame<'_>) -> bool {
-    let version = replica.machine.version();
+    let version = replica.machine.cluster_version();
     if version.rules().stops_chains() {
         return false;
     }
@@ -183,12 +182,13 @@ fn needs_newer_version(replica: &Replica, frame: &Frame<'_>) -> bool {
 /// Queues a frame of reads, or refuses or forwards it. Any replica that can reach its leader serves
 /// reads.
 fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
-    let Some(i) = host.client_replica_index(group) else {
+    let Some(i) = host.client_facing_replica_index(group) else {
         return route_elsewhere(&mut host.core, waiting, group, frame);
     };
-    let behind = host.core.persistence.is_reserve_low() || host.core.disk_stall.is_active();
-    let is_overloaded = host.exceeds_in_flight(frame.bytes.len());
-    let replica = host.touch(i);
+    let length = frame.bytes.len();
+    let behind = host.core.persistence.is_disk_reserve_low() || host.core.disk_stall.is_active();
+    let is_overloaded = host.exceeds_in_flight_limit(length);
+    let replica = host.schedule_replica(i);
     let wrong = replica.is_quarantined() && !is_planted(PlantedBug::QuarantinedServes);
     // With a full or stalled disk a follower takes no entries, so it may never see what the leader has
     // committed.
@@ -197,35 +197,32 @@ fn route_read(host: &mut Host, now: Time, waiting: Waiter, group: GroupId, frame
     if is_lagging || replays || wrong || replica.is_memory_stalled() {
         return host.replicas[i].refuse_all(&mut host.core, &[waiting], Outcome::NotLeader);
     }
-    if is_overloaded
-        || replica.requests.reads.is_full(frame.bytes.len())
-        || needs_newer_version(replica, frame)
-    {
+    let is_full = is_overloaded || replica.requests.reads.is_full(length);
+    if is_full || needs_newer_version(replica, frame) {
         return host.replicas[i].refuse_all(&mut host.core, &[waiting], Outcome::Overloaded);
     }
     replica.requests.reads.push(waiting, frame.bytes);
     if host.core.config.lease.is_none() {
-        host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, frame.bytes.len());
+        host.core.batcher.add(now, host.core.config.clock(now), waiting.origin, length);
     }
-    host.update_usage(i);
+    host.update_memory_usage(i);
 }
 
 /// Forwards a frame to the core that has its group, or redirects the client if only other nodes
 /// have it.
 fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Frame<'_>) {
     let config = &core.config;
-    let home_core = ShardMap::home_core(group, config.smp);
-    let known = core.directory.find(group);
+    let home_core = ShardMap::core_of_group(group, config.core_count);
+    let known = core.group_directory.find(group);
     let member = known.is_some_and(|known| known.configuration.is_member(config.node));
     let is_here = member && group != META && group.lane() == 0;
     if is_here && home_core != config.core && waiting.origin.core.is_none() {
         let connection = waiting.origin.connection;
-        if frame.kind == FrameKind::Write && !is_local(connection) {
+        if frame.kind == FrameKind::Write && !is_local_connection(connection) {
             core.outbox.executor.blocked_clients.record_forwarded(connection, home_core);
         }
         let message = CoreMessage::Request { connection, frame: payload_of(frame.bytes) };
-        core.mesh_sends.push(CoreSend { to: home_core, message });
-        return;
+        return core.send_to_core(home_core, message);
     }
     let leader = known.map(|known| known.leader);
     let context = ReplyContext { group, epoch: core.map.epoch, leader };
@@ -233,7 +230,7 @@ fn route_elsewhere(core: &mut Core, waiting: Waiter, group: GroupId, frame: &Fra
 }
 
 /// Rejects a frame as `Overloaded`, because the queue to its group's core is full.
-pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
+pub(crate) fn reject_as_overloaded(core: &mut Core, connection: ConnectionId, bytes: &[u8]) {
     let frame = frame::scan_trusted(bytes).expect("it was a frame when it left");
     let (request, group) = peek_id_and_group(&frame).expect("it was a request when it left");
     let waiting = Waiter { origin: ClientOrigin { core: None, connection }, request };
@@ -245,7 +242,7 @@ pub(crate) fn reject_unforwarded(core: &mut Core, connection: ConnectionId, byte
 /// Answers with the shard map and the leaders known here. The slots of a group that has had no
 /// leader yet are listed under their former owner, because clients might wait long for the new one.
 /// A client that asks the former owner too late is redirected.
-fn answer_map(host: &mut Host, waiting: Waiter) {
+fn reply_with_shard_map(host: &mut Host, waiting: Waiter) {
     let config = &host.core.config;
     let map = &host.core.map;
     let others = |group: GroupId, first: NodeId| -> Vec<NodeId> {
@@ -254,15 +251,20 @@ fn answer_map(host: &mut Host, waiting: Waiter) {
         leaders.cold_sort();
         leaders.dedup();
         leaders.retain(|leader| *leader != first);
-        if leaders.is_empty() && map.has_lanes(group) {
-            // List the only leader twice, which signals to clients that the group has lanes and may gain more leaders.
+        if leaders.is_empty() && map.is_multi_leader(group) {
+            // A multi-leader group may have just one leader for now. List it twice, so clients know that more may appear.
             leaders.push(first);
         }
         leaders
     };
-    let is_led = |group| host.core.directory.find(group).is_some_and(GroupLocation::has_had_leader);
+    let is_led =
+        |group| host.core.group_directory.find(group).is_some_and(GroupLocation::has_had_leader);
     let smp = |node| {
-        if node == config.node { config.smp } else { host.core.peers.smp(node).unwrap_or(0) }
+        if node == config.node {
+            config.core_count
+        } else {
+            host.core.peers.core_count(node).unwrap_or(0)
+        }
     };
     let nodes = map.nodes.iter().map(|node| NodeView {
         node: node.id,
@@ -270,8 +272,8 @@ fn answer_map(host: &mut Host, waiting: Waiter) {
         smp: smp(node.id),
     });
     let groups = map.groups.iter().map(|group| {
-        let known = host.core.directory.find(group.id).expect("a group of the map");
-        let leader = host.nearest_leader_of(group.id).unwrap_or(known.leader);
+        let known = host.core.group_directory.find(group.id).expect("a group of the map");
+        let leader = host.preferred_leader_for_clients(group.id).unwrap_or(known.leader);
         GroupView {
             group: group.id,
             members: known.configuration.members().collect(),
@@ -287,7 +289,7 @@ fn answer_map(host: &mut Host, waiting: Waiter) {
         groups: groups.collect(),
         slots: ranges.map(|(first, last, group)| SlotRun { first, last, group }).collect(),
     };
-    host.core.outbox.replies.send_map(waiting, view);
+    host.core.outbox.replies.send_shard_map(waiting, view);
 }
 
 /// Whether an operation cannot grow the state. Such operations are accepted when memory is full.
@@ -299,8 +301,8 @@ fn cannot_grow_state(operation: &Operation<'_>) -> bool {
     }
 }
 
-/// Proposes to suspend a closed connection's blocked commands, so that nothing is popped for them until they are
-/// renewed. `core` is the connection's core, unless that is this one.
+/// When a connection closes, proposes to suspend its blocking commands, so that no element is popped for them unless
+/// the client resumes them. `core` is the core that had the connection; `None` means this one.
 pub(crate) fn handle_client_closed(
     host: &mut Host,
     now: Time,
@@ -309,8 +311,7 @@ pub(crate) fn handle_client_closed(
 ) {
     if core.is_none() {
         for to in host.core.outbox.executor.blocked_clients.take_forwarded(connection) {
-            let message = CoreMessage::ClientClosed { connection };
-            host.core.mesh_sends.push(CoreSend { to, message });
+            host.core.send_to_core(to, CoreMessage::ClientClosed { connection });
         }
     }
     let origin = ClientOrigin { core, connection };
@@ -324,17 +325,17 @@ pub(crate) fn handle_client_closed(
             value: &call_of([&b"BLOCK"[..], b"SUSPEND", &route.id]),
             expected: &[],
         });
-        builder.encode_write(0, group, SUSPEND_SESSION, sequence, &mut bytes);
+        builder.encode_write(0, group, SUSPEND_REQUEST_SESSION_ID, sequence, &mut bytes);
         let bytes = AlignedBuf::copy_of(&bytes);
         let frame = frame::scan_trusted(&bytes).expect("written just now");
         route_write(host, now, Waiter { origin, request: 0 }, group, &frame, false);
     }
 }
 
-/// Sends the due busy notices to the clients waiting on any lane of a group that runs a long command.
+/// Tells the clients that wait for a group that it is busy with a long-running command, if such a notice is due.
 #[inline]
 pub(crate) fn send_busy_notices(host: &mut Host) {
-    while let Some(group) = host.core.long_commands.notices_due.pop() {
+    while let Some(group) = host.core.long_commands.groups_due_busy_notice.pop() {
         for replica in host.replicas.iter().filter(|replica| replica.group.base() == group) {
             let notice = |origin| Waiter { origin, request: 0 };
             let waiting: Vec<_> = replica.requests.origins().into_iter().map(notice).collect();

@@ -5,7 +5,7 @@ use sunstar_raft::Configuration;
 
 pub use sunstar_wire::placement::{
     MapBytesError, author_of_command, decode_answer, decode_command, decode_map, decode_master,
-    encode_answer, encode_command, encode_command_by, encode_map, encode_master,
+    encode_answer, encode_command, encode_command_with_author, encode_map, encode_master,
 };
 
 /// Returns the configuration of a group that has no log yet: its founding members.

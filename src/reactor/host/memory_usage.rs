@@ -7,7 +7,7 @@
 //! | in flight in one group | commands 32 MiB, orders 32 MiB, reads 8 MiB, entries without a quorum 64 MiB | `Overloaded` |
 //! | committed commands that wait for another lane of their group | 32 MiB of a group (`merging`) | `Overloaded` |
 //! | slots read out for other groups, as far as they were written over since | 64 of each group led here | they wait |
-//! | entries applied, for followers a little behind | `entries_memory_max` | evicted, read back from the disk |
+//! | entries applied, for followers a little behind | `entry_cache_bytes_max` | evicted, read back from the disk |
 //! | entries read back | 4 reads of 1 MiB or of one batch | they wait |
 //! | state that snapshots freeze, as far as it was written over since | the largest group's for the one being written; those being sent: `memory_max`, or one | followers ask again |
 //! | images for backups, as far as they were written over since | of a group: 3 cuts and an attempt for each of 4 backups, for 2 minutes after the last request | another backup is refused |
@@ -29,8 +29,8 @@ use super::Host;
 use crate::state::memory::MemoryUsage;
 
 impl Host {
-    pub(crate) fn update_usage(&mut self, i: usize) {
-        self.replicas[i].update_usage(&mut self.core);
+    pub(crate) fn update_memory_usage(&mut self, i: usize) {
+        self.replicas[i].update_memory_usage(&mut self.core);
     }
 
     /// Whether the node's state machines exceed its memory limit.
@@ -39,16 +39,17 @@ impl Host {
     }
 
     /// Whether a frame of `length` bytes would exceed the core's limit of bytes in flight.
-    pub(crate) fn exceeds_in_flight(&self, length: usize) -> bool {
+    pub(crate) fn exceeds_in_flight_limit(&self, length: usize) -> bool {
         self.in_flight_bytes() + length as u64 > self.core.config.in_flight_bytes_max()
     }
 
     /// Returns the bytes of queued commands, reads and slot migration messages, plus those of unapplied entries.
     pub(crate) fn in_flight_bytes(&self) -> u64 {
         let held = &self.core.usage;
-        // Saturate, because `cached_entries` still includes entries that a log reset has dropped.
-        let unapplied = held.entry_bytes.saturating_sub(self.core.retention.cached_entries.bytes());
-        held.command_bytes + held.read_bytes + unapplied + self.core.inbox_bytes as u64
+        // This could underflow, because `cached_entries` still counts entries that a log reset has dropped.
+        let unapplied =
+            held.log_entry_bytes.saturating_sub(self.core.log_retention.cached_entries.bytes());
+        held.command_bytes + held.pending_read_bytes + unapplied + self.core.inbox_bytes as u64
     }
 
     /// Asserts that the core's memory usage totals equal the sum over its replicas.
@@ -59,6 +60,6 @@ impl Host {
         }
         assert_eq!(self.core.usage, total, "what replicas hold is counted as it changes");
         let state: u64 = self.replicas.iter().map(|replica| replica.machine.bytes()).sum();
-        assert_eq!(total.state, state, "bytes of state are counted as they change");
+        assert_eq!(total.state_bytes, state, "bytes of state are counted as they change");
     }
 }

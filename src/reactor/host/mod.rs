@@ -25,13 +25,13 @@ pub(crate) struct Host {
     /// Each group's index in `replicas`, including groups whose replica was removed.
     pub replica_indices: Map<GroupId, usize>,
     /// The positions of the replicas to process at the end of the event-loop turn: `replicas[i].needs_processing`.
-    pub touched_replicas: Vec<usize>,
+    pub replicas_to_process: Vec<usize>,
     /// Replicas whose commands wait for the log to accept a write, in the order they came.
     pub proposal_queue: Vec<usize>,
     /// When each replica wants a tick.
     pub timers: Timers,
-    /// The subset of `timers` that pending reads wait for: `replicas[i].reads_timer`.
-    pub reads_timers: Timers,
+    /// The subset of `timers` that pending reads wait for: `replicas[i].read_timer`.
+    pub read_timers: Timers,
     /// The work queues of multi-leader groups, which merge several Raft logs (lanes) into one state machine.
     pub merge_queues: MergeQueues,
 }
@@ -42,28 +42,28 @@ impl Host {
             core,
             replicas: Vec::with_capacity(replicas.len()),
             replica_indices: Map::default(),
-            touched_replicas: Vec::new(),
+            replicas_to_process: Vec::new(),
             proposal_queue: Vec::new(),
             timers: Timers::default(),
-            reads_timers: Timers::default(),
+            read_timers: Timers::default(),
             merge_queues: MergeQueues::default(),
         };
         for replica in replicas {
-            host.add(replica);
+            host.add_replica(replica);
         }
         host
     }
 
-    pub(crate) fn add(&mut self, replica: Replica) -> usize {
+    pub(crate) fn add_replica(&mut self, replica: Replica) -> usize {
         let (i, group) = (self.replicas.len(), replica.group);
         self.timers.insert(replica.timer, i);
         self.replica_indices.insert(group, i);
-        if replica.lanes.is_stateless() {
+        if replica.lanes.has_no_state_machine() {
             self.merge_queues.schedule_flush(i);
         }
         self.replicas.push(replica);
         self.core.memory.replica_count += 1;
-        self.update_usage(i);
+        self.update_memory_usage(i);
         i
     }
 
@@ -72,25 +72,25 @@ impl Host {
     }
 
     /// Schedules the replica at `i` for processing at the end of the event-loop turn, and returns it.
-    pub(crate) fn touch(&mut self, i: usize) -> &mut Replica {
+    pub(crate) fn schedule_replica(&mut self, i: usize) -> &mut Replica {
         let replica = &mut self.replicas[i];
         if !replica.needs_processing {
             replica.needs_processing = true;
-            self.touched_replicas.push(i);
+            self.replicas_to_process.push(i);
         }
         replica
     }
 
     pub(crate) fn step_raft(&mut self, now: Time, i: usize, input: raft::Input) {
-        self.touch(i).step(now, input);
+        self.schedule_replica(i).step(now, input);
     }
 
-    /// Schedules a replica only if its last Raft step produced output or an earlier deadline. Of the write completions
-    /// and acknowledgements for an entry, only one commits it.
-    pub(crate) fn touch_if_needed(&mut self, i: usize) {
+    /// Schedules a replica for processing only if its last Raft step produced output or an earlier deadline. Most disk
+    /// completions and acknowledgements produce neither, since only the one that completes a quorum commits.
+    pub(crate) fn schedule_replica_if_needed(&mut self, i: usize) {
         let replica = &self.replicas[i];
-        if !replica.output.is_empty() || replica.raft.deadline() < replica.timer {
-            self.touch(i);
+        if !replica.raft_output.is_empty() || replica.raft.deadline() < replica.timer {
+            self.schedule_replica(i);
         }
     }
 
@@ -104,19 +104,20 @@ impl Host {
     pub(crate) fn rearm_read_timer(&mut self, i: usize) {
         let replica = &mut self.replicas[i];
         let late_at = replica.raft.reads_late_at();
-        if late_at == replica.reads_timer {
+        if late_at == replica.read_timer {
             return;
         }
-        if let Some(at) = std::mem::replace(&mut replica.reads_timer, late_at) {
-            self.reads_timers.remove(at, i);
+        if let Some(at) = std::mem::replace(&mut replica.read_timer, late_at) {
+            self.read_timers.remove(at, i);
         }
         if let Some(at) = late_at {
-            self.reads_timers.insert(at, i);
+            self.read_timers.insert(at, i);
         }
     }
 
-    /// Returns the position of `group`'s replica if clients may address it, which excludes group 0 and secondary lanes.
-    pub(crate) fn client_replica_index(&self, group: GroupId) -> Option<usize> {
+    /// Returns the index of `group`'s replica on this core. Returns `None` for the metadata group and for a
+    /// multi-leader group's extra Raft logs, which clients may not address.
+    pub(crate) fn client_facing_replica_index(&self, group: GroupId) -> Option<usize> {
         self.index_of(group).filter(|_| group != META && group.lane() == 0)
     }
 
@@ -128,9 +129,9 @@ impl Host {
         }
     }
 
-    /// The leader to which this node sends clients of `group`. A node that leads one of the group's
-    /// lanes names itself, since a client that asks it is nearer to it than to others.
-    pub(crate) fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
+    /// Returns the leader that clients of `group` are told to use. If this node is one of a multi-leader group's
+    /// leaders, it returns itself, on the assumption that clients contact the node nearest to them.
+    pub(crate) fn preferred_leader_for_clients(&self, group: GroupId) -> Option<NodeId> {
         let own = self.core.config.node;
         let leads = |lane| self.leader_of(lane) == Some(own);
         let here = self.core.map.lanes_of(group).any(leads).then_some(own);
@@ -141,11 +142,11 @@ impl Host {
         self.replicas[i].log_time(&self.core, now)
     }
 
-    /// Whether the replica at `i` may take a snapshot to compact its logs. A secondary lane has no state to snapshot.
+    /// Whether replica `i` may take a snapshot. A multi-leader group's extra logs may not: they have no state machine.
     pub(crate) fn may_snapshot(&self, i: usize) -> bool {
         let replica = &self.replicas[i];
-        !replica.lanes.is_stateless()
+        !replica.lanes.has_no_state_machine()
             && !replica.is_quarantined()
-            && !replica.must_keep_logs(self.core.config.node)
+            && !replica.must_delay_log_compaction(self.core.config.node)
     }
 }

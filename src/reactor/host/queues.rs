@@ -9,7 +9,7 @@ use sunstar_wire::movement::Order;
 
 use super::Host;
 use crate::core::Core;
-use crate::messages::admin::{GroupError, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::requests::Proposal;
 use crate::replica::Replica;
 use crate::state::clients::queue::ProposalQueue;
@@ -25,17 +25,19 @@ impl Host {
     pub(crate) fn queue_control_frame(&mut self, i: usize, frame: &[u8], uses_reserve: bool) {
         let has_room = uses_reserve || !self.core.persistence.is_full();
         let replica = &mut self.replicas[i];
-        if !replica.is_leader() || !has_room || replica.control_queue.is_full(frame.len()) {
+        if !replica.is_leader() || !has_room || replica.queued_control_commands.is_full(frame.len())
+        {
             return;
         }
         if !replica.has_queued_proposals() {
             self.proposal_queue.push(i);
         }
-        replica.control_queue.push_without_waiter(frame, self.core.config.entry_bytes_max());
-        self.update_usage(i);
+        let bytes_max = self.core.config.entry_bytes_max();
+        replica.queued_control_commands.push_without_waiter(frame, bytes_max);
+        self.update_memory_usage(i);
     }
 
-    /// Proposes a control command at once, in an entry of its own, to a group that is led here.
+    /// Proposes an internal (non-client) command at once, in its own log entry, to a group that this core leads.
     pub(crate) fn propose_control(
         &mut self,
         now: Time,
@@ -43,21 +45,21 @@ impl Host {
         order: &Order<'_>,
     ) -> Result<(Term, Index), GroupRefusal> {
         if self.core.persistence.is_full() {
-            return Err(refusal(GroupError::NoRoom, "the disk of the group's leader is full"));
+            return Err(new_refusal(GroupError::NoRoom, "the disk of the group's leader is full"));
         }
         let wall = self.log_time(i, now);
-        let replica = self.touch(i);
+        let replica = self.schedule_replica(i);
         let payload = Bytes::copy_of(&order.to_frame());
-        replica.raft.propose(now, wall, payload, &mut replica.output).map_err(|error| {
-            refusal(GroupError::NoLeader, format!("the group takes nothing now: {error}"))
+        replica.raft.propose(now, wall, payload, &mut replica.raft_output).map_err(|error| {
+            new_refusal(GroupError::NoLeader, format!("the group takes nothing now: {error}"))
         })
     }
 
-    /// Queues client commands that were forwarded to the secondary lane (extra Raft log) at `i` by the replica with the
-    /// state machine.
+    /// Queues client commands for proposal at replica `i`, which runs one of a multi-leader group's extra Raft logs
+    /// (lanes). The group's main replica, which has the state machine, forwarded them.
     pub(crate) fn queue_lane_commands(&mut self, i: usize, proposal: Proposal) {
         let (length, replica) = (proposal.payload.len(), &self.replicas[i]);
-        if self.exceeds_in_flight(length) || replica.requests.queue.is_full(length) {
+        if self.exceeds_in_flight_limit(length) || replica.requests.queue.is_full(length) {
             return replica.refuse_all(&mut self.core, &proposal.waiters, Outcome::Overloaded);
         }
         self.enqueue(i, |queue, max| queue.push_owned(&proposal.waiters, proposal.payload, max));
@@ -69,26 +71,27 @@ impl Host {
             self.proposal_queue.push(i);
         }
         push(&mut self.replicas[i].requests.queue, self.core.config.entry_bytes_max());
-        self.update_usage(i);
+        self.update_memory_usage(i);
     }
 }
 
 impl Replica {
     /// Whether any control entry is queued, or proposed but not yet applied.
-    pub(crate) fn has_control_in_flight(&self) -> bool {
-        !self.control_queue.is_empty() || self.last_control_index > self.last_applied_in_log().0
+    pub(crate) fn has_pending_control_entry(&self) -> bool {
+        !self.queued_control_commands.is_empty()
+            || self.last_control_entry_index > self.last_applied_in_log().0
     }
 
     /// Proposes the queued control commands. They never share an entry with client commands.
     pub(crate) fn propose_queued_control(&mut self, core: &Core, now: Time, wall: WallTime) {
-        // On a full disk only control entries with `uses_reserve` were queued, and they may use the log's reserve.
-        let waits = self.awaits_leader() || core.persistence.is_reserve_low();
-        while let Some(proposal) = self.control_queue.pop() {
+        // A full disk is no reason to wait: only `uses_reserve` entries are queued then, and they may use reserved space.
+        let waits = self.awaits_leader() || core.persistence.is_disk_reserve_low();
+        while let Some(proposal) = self.queued_control_commands.pop() {
             let payload = Bytes::from(proposal.payload);
             if !waits
-                && let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output)
+                && let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.raft_output)
             {
-                self.last_control_index = index;
+                self.last_control_entry_index = index;
             }
         }
     }

@@ -28,12 +28,11 @@ impl Replica {
     pub(super) fn better_connected_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         let links = &self.leadership.broken_links;
-        let lasting = links.unreachable.iter().filter(|&(_, &since)| since + timeout <= now);
+        let lasting = links.unreachable_voters.iter().filter(|&(_, &since)| since + timeout <= now);
         let missed: Vec<_> = lasting.map(|(&node, _)| node).collect();
         let missed_by = |node| match links.report(node, timeout, now) {
             _ if node == own => Some(&missed[..]),
-            // A report that lists no unreachable voter means the member is unfit to lead otherwise, or runs an older
-            // release.
+            // An empty report means that the member cannot lead for some other reason, or runs an older release.
             Some([]) => None,
             report => core.peers.is_up(node).then(|| report.unwrap_or_default()),
         };
@@ -44,7 +43,8 @@ impl Replica {
                 && self.raft.successor(|it| it == node).is_some()
         };
         let best = connectivity.better_leader(own, may_lead)?;
-        // If some voters reach all others, the group's logs need not share a leader, so pick the most up-to-date of them.
+        // Prefer the most up-to-date voter that reaches all others. Only if there is none must the leaders of all the
+        // group's logs gather on one node, `best`.
         let reaches_all = |node| may_lead(node) && connectivity.broken_links(node) == Some(0);
         self.raft.successor(reaches_all).or(Some(best))
     }
@@ -52,18 +52,18 @@ impl Replica {
 
 /// Makes each replica that is unfit to lead report that to the other voters. Returns whether any is unfit.
 pub(super) fn report_broken_links(host: &mut Host, now: Time) -> bool {
-    // Programs that know only cluster version 1 send no reports, and would appear well connected.
+    // Wait until all nodes can report broken links. One that knows only cluster version 1 would seem to have none.
     let all_report = host.core.cluster_version().rules().reports_broken_links();
     let watches_lanes =
         !host.core.map.lanes.is_empty() && all_report && !is_planted(PlantedBug::LanesStayApart);
     let (core, mut any) = (&mut host.core, false);
     let node = core.config.node;
     for replica in host.replicas.iter_mut().filter(|replica| replica.is_hosted()) {
-        let is_lane = watches_lanes && core.map.has_lanes(replica.group);
+        let is_lane = watches_lanes && core.map.is_multi_leader(replica.group);
         let voters = replica.raft.configuration().voters.iter().copied();
         let down = voters.filter(|&voter| is_lane && voter != node && !core.peers.is_up(voter));
-        let is_slow = replica.is_catching_up() || core.disk_stall.is_recent(now);
-        let missed = &mut replica.leadership.broken_links.unreachable;
+        let is_slow = replica.is_catching_up() || core.disk_stall.is_active_or_recent(now);
+        let missed = &mut replica.leadership.broken_links.unreachable_voters;
         *missed = down.map(|voter| (voter, missed.get(&voter).copied().unwrap_or(now))).collect();
         let is_unfit = is_slow || !missed.is_empty();
         if is_unfit && all_report {

@@ -3,7 +3,7 @@
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_raft as raft;
 
-use super::Handovers;
+use super::LeaderTransferScheduler;
 use super::broken_links::report_broken_links;
 use crate::core::Core;
 use crate::host::Host;
@@ -12,7 +12,7 @@ use crate::state::leadership::leader_check_interval;
 
 /// For how many election timeouts the leader and the preferred node must have been stable before leadership returns to
 /// that node. This keeps leadership away from a flapping node.
-const STABLE_AFTER_TIMEOUTS: u64 = 5;
+const STABLE_ELECTION_TIMEOUTS: u64 = 5;
 
 /// The maximum number of entries by which a transfer target may lag, since requests wait until it catches up.
 const TARGET_LAG_ENTRIES_MAX: u64 = 64;
@@ -22,23 +22,23 @@ const TARGET_LAG_ENTRIES_MAX: u64 = 64;
 const SHUTDOWN_TRANSFERS_MAX: u32 = 2;
 
 /// The first pause between two rounds of asking all voters to take over, in election timeouts.
-const RETRY_PAUSE_TIMEOUTS: u64 = 5;
+const RETRY_ELECTION_TIMEOUTS: u64 = 5;
 
-impl Handovers {
+impl LeaderTransferScheduler {
     /// Hands all leaderships to other nodes, because this one is about to stop.
     pub(crate) fn hand_over_all(&mut self, host: &mut Host, now: Time) {
         if !self.is_stopping {
             self.is_stopping = true;
             self.schedule_leader_check(&host.core, now);
             for i in 0..host.replicas.len() {
-                host.touch(i);
-                host.replicas[i].hand_over(&host.core, now);
+                host.schedule_replica(i);
+                host.replicas[i].hand_over_leadership(&host.core, now);
             }
         }
     }
 
-    /// When a check is due: hands over the groups that ought to be led elsewhere, and ends timed-out waits for a leader.
-    pub(crate) fn check_leaders_if_due(&mut self, host: &mut Host, now: Time) {
+    /// Periodically transfers leadership of groups that another node should lead, and times out waits for a leader.
+    pub(crate) fn transfer_leaderships_if_due(&mut self, host: &mut Host, now: Time) {
         if now < self.next_check_at {
             return;
         }
@@ -52,21 +52,21 @@ impl Handovers {
         for i in 0..host.replicas.len() {
             let replica = &mut host.replicas[i];
             if replica.leadership.expire_leader_wait(now) {
-                host.touch(i);
+                host.schedule_replica(i);
             } else if replica.is_leader() && replica.raft.transfer_target().is_none() {
                 self.maybe_hand_over(host, i, now);
             }
         }
     }
 
-    /// Schedules a check for leadership transfers. None runs while all leaders are in place, so an idle core sleeps.
+    /// Schedules a check for leadership transfers. Checks stop once no leader needs to move, so an idle core can sleep.
     pub(crate) fn schedule_leader_check(&mut self, core: &Core, now: Time) {
         let at = now + leader_check_interval(core.config.election_timeout);
         self.next_check_at = self.next_check_at.min(at);
     }
 
     /// Schedules a check for leadership transfers when the disk stalls. Checks repeat while the core is unfit to lead.
-    pub(crate) fn watch_disk(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn check_for_disk_stall(&mut self, core: &mut Core, now: Time) {
         if core.disk_stall.observe(now, core.persistence.log(), core.config.election_timeout) {
             tracing::warn!(core = %core.config.core, "a log write takes longer than the election timeout");
             self.next_check_at = now;
@@ -78,27 +78,27 @@ impl Handovers {
         let (node, group) = (host.core.config.node, host.replicas[i].group);
         let preferred = host.core.map.group(group).map(|info| info.preferred_leader);
         if self.is_stopping {
-            host.touch(i);
-            host.replicas[i].hand_over(&host.core, now);
+            host.schedule_replica(i);
+            host.replicas[i].hand_over_leadership(&host.core, now);
         } else if host.core.persistence.is_full() {
-            host.touch(i);
+            host.schedule_replica(i);
             host.replicas[i].transfer_to_next_voter(&host.core, now);
-        } else if let Some(other) = host.replicas[i].healthier_voter(&host.core, now) {
-            let pause = Micros(host.core.config.election_timeout.0 * STABLE_AFTER_TIMEOUTS);
-            let replica = host.touch(i);
-            if replica.leadership.may_retry(now) {
+        } else if let Some(other) = host.replicas[i].healthier_leader_candidate(&host.core, now) {
+            let pause = Micros(host.core.config.election_timeout.0 * STABLE_ELECTION_TIMEOUTS);
+            let replica = host.schedule_replica(i);
+            if replica.leadership.may_retry_transfer(now) {
                 replica.leadership.record_transfer_attempt(now, pause);
                 replica.transfer_leadership(other, now);
             }
         } else if let Some(preferred) = preferred.filter(|preferred| *preferred != node) {
-            host.touch(i);
+            host.schedule_replica(i);
             host.replicas[i].transfer_to_preferred(&host.core, preferred, now);
         }
     }
 
     /// Campaigns in each leaderless group that prefers this node, as soon as a majority is up. So a
     /// starting cluster need not wait for an election timeout.
-    pub(crate) fn campaign_where_preferred(&self, host: &mut Host, now: Time) {
+    pub(crate) fn campaign_if_preferred_leader(&self, host: &mut Host, now: Time) {
         if self.is_stopping || host.core.persistence.is_full() {
             return;
         }
@@ -135,14 +135,14 @@ impl Replica {
     }
 
     /// Transfers leadership to the most up-to-date reachable voter, preferring fit voters in the leader zone.
-    pub(crate) fn hand_over(&mut self, core: &Core, now: Time) {
-        if !self.is_leader() || self.leadership.shutdown_transfers >= SHUTDOWN_TRANSFERS_MAX {
+    pub(crate) fn hand_over_leadership(&mut self, core: &Core, now: Time) {
+        if !self.is_leader() || self.leadership.shutdown_transfer_count >= SHUTDOWN_TRANSFERS_MAX {
             return;
         }
         let is_close = |node| self.raft.lag(node).is_some_and(|lag| lag <= TARGET_LAG_ENTRIES_MAX);
         let is_eligible = |node| core.peers.is_up(node) && !self.divergence.has_diverged(node);
-        // A quarantined leader waits until the successor has nearly caught up, because a timed-out transfer ends its
-        // term and stops replication.
+        // A leader whose state has diverged (quarantined) transfers only to a follower that has nearly caught up.
+        // Otherwise the transfer could time out, which would end the leader's term and stop replication.
         let is_near = |node: &NodeId| !self.is_quarantined() || is_close(*node);
         let timeout = core.config.election_timeout;
         let is_fit = |node| {
@@ -152,13 +152,13 @@ impl Replica {
         let successor = self.raft.successor(in_zone).or_else(|| self.raft.successor(is_fit));
         let successor = successor.or_else(|| self.raft.successor(is_eligible));
         if let Some(successor) = successor.filter(is_near) {
-            self.leadership.shutdown_transfers += u32::from(!self.is_quarantined());
+            self.leadership.shutdown_transfer_count += u32::from(!self.is_quarantined());
             self.transfer_leadership(successor, now);
         }
     }
 
     /// The voter that should lead instead, because the disk has stalled here or a link is broken.
-    fn healthier_voter(&self, core: &Core, now: Time) -> Option<NodeId> {
+    fn healthier_leader_candidate(&self, core: &Core, now: Time) -> Option<NodeId> {
         let (own, timeout) = (core.config.node, core.config.election_timeout);
         // Wait half a timeout, so that voters whose disks have also stalled can report that first.
         let all_report = core.cluster_version().rules().reports_broken_links();
@@ -169,7 +169,8 @@ impl Replica {
             let report = self.leadership.broken_links.report(node, timeout, now);
             node != own && core.peers.is_up(node) && !matches!(report, Some([]))
         };
-        // A stalled replica cannot persist a vote. If the other voters are no majority, keep leading to serve reads.
+        // With its disk stalled, this replica cannot vote for a successor. If the others cannot elect one without it,
+        // keep leading, so that at least reads are served.
         let voters = &self.raft.configuration().voters;
         let can_elect = voters.iter().filter(|&&node| is_fit(node)).count() > voters.len() / 2;
         self.raft.successor(|node| can_elect && is_fit(node) && !self.divergence.has_diverged(node))
@@ -178,8 +179,8 @@ impl Replica {
     /// Once leadership is stable, transfers it to `preferred` if that node is ready, or else into the leader zone.
     fn transfer_to_preferred(&mut self, core: &Core, preferred: NodeId, now: Time) {
         let timeout = core.config.election_timeout;
-        let steady = Micros(timeout.0 * STABLE_AFTER_TIMEOUTS);
-        if !self.leadership.may_retry(now) || !self.leadership.has_led_for(now, steady) {
+        let steady = Micros(timeout.0 * STABLE_ELECTION_TIMEOUTS);
+        if !self.leadership.may_retry_transfer(now) || !self.leadership.has_led_for(now, steady) {
             return;
         }
         let is_ready = |node| {
@@ -202,13 +203,13 @@ impl Replica {
         }
     }
 
-    /// Whether `node` is in the preferred leader zone. Always false for secondary lanes, which are led elsewhere.
+    /// Whether `node` is in the zone preferred for leaders. False for a multi-leader group's extra logs, led elsewhere.
     fn is_in_zone(&self, core: &Core, node: NodeId) -> bool {
         self.group.lane() == 0 && core.peers.leader_zone.contains(&node)
     }
 
     fn transfer_leadership(&mut self, to: NodeId, now: Time) {
-        match self.raft.transfer(now, to, &mut self.output) {
+        match self.raft.transfer(now, to, &mut self.raft_output) {
             Ok(()) => tracing::info!(group = %self.group, %to, "handing the leadership over"),
             Err(error) => tracing::debug!(group = %self.group, %to, %error, "not handed over"),
         }
@@ -223,7 +224,7 @@ impl Replica {
     /// Hands the leadership to a voter that was not asked yet. When all were asked, pauses and
     /// begins anew.
     pub(crate) fn transfer_to_next_voter(&mut self, core: &Core, now: Time) {
-        if !self.leadership.may_retry(now) {
+        if !self.leadership.may_retry_transfer(now) {
             return;
         }
         let declined = |node| self.leadership.has_asked_to_lead(node);
@@ -232,8 +233,8 @@ impl Replica {
             self.leadership.mark_asked_to_lead(successor);
             self.transfer_leadership(successor, now);
         } else {
-            let pause = Micros(core.config.election_timeout.0 * RETRY_PAUSE_TIMEOUTS);
-            self.leadership.restart_after_pause(now, pause);
+            let pause = Micros(core.config.election_timeout.0 * RETRY_ELECTION_TIMEOUTS);
+            self.leadership.back_off_failed_transfer(now, pause);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Leadership transfers: away from a stopping node, and back to the preferred leader. Also defines how client requests
 //! are handled during a transfer.
 //!
-//! Owns the core's [`Handovers`]. `handover` starts transfers; other modules check `Replica::awaits_leader`.
+//! Owns the core's [`LeaderTransferScheduler`]. `handover` starts transfers; other modules check `Replica::awaits_leader`.
 //!
 //! ```text
 //!   leads ──hand over──▶ transfer in flight ──successor stands──▶ nobody known ──▶ successor known
@@ -23,14 +23,14 @@ mod handover;
 use sunstar_base::Time;
 
 /// Schedules the core's checks of whether any leadership should be transferred.
-pub(crate) struct Handovers {
+pub(crate) struct LeaderTransferScheduler {
     /// When to next check whether any leadership should be transferred; `u64::MAX` while no transfer is needed.
     next_check_at: Time,
     /// Whether the node is about to stop, so that it must lead no group.
     is_stopping: bool,
 }
 
-impl Handovers {
+impl LeaderTransferScheduler {
     pub(crate) fn new(now: Time) -> Self {
         Self { next_check_at: now, is_stopping: false }
     }

@@ -1,23 +1,24 @@
-//! Admission control for operators' requests before they enter the log of group 0.
+//! Checks operators' requests before they enter the log of the shard master (group 0).
 //!
-//! The supervisor checks a request that may move data against the map that its entry will be applied to, using sizes
-//! reported after the request arrived. So the request is queued until the log is applied and the nodes have reported.
+//! A request that may move data must be checked against the exact shard map that it will change, and with fresh data
+//! sizes. So it is queued until the whole log is applied and the nodes have reported their sizes again.
 
 use std::collections::BTreeSet;
 
 use sunstar_base::{ClusterVersion, Micros, NodeId, Time};
-use sunstar_placement::{AdmissionVerdict, Command, META, Master, Refusal, SafetyViolation};
+use sunstar_placement::{Command, META, Master, OperatorRequestVerdict, Refusal, SafetyViolation};
 use sunstar_wire::movement::Order;
 
-use super::MasterService;
-use super::checks::{PlacementChecks, busy_refusal};
+use self::AdmissionDecision::{Admitted, Deferred};
+use super::ShardMasterService;
+use super::checks::{PlacementChecks, master_busy_refusal};
 use super::leader::{ProposedRequest, QueuedRequest, build_supervisor_view};
 use super::stranded::down_nodes;
 use crate::admin::AdminRequests;
-use crate::convert::map::encode_command_by;
+use crate::convert::map::encode_command_with_author;
 use crate::host::Host;
-use crate::messages::admin::{GroupError, GroupRefusal, refusal};
-use crate::messages::master::{PlacementOperation, refused_by_master};
+use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
+use crate::messages::master::{PlacementOperation, convert_master_refusal};
 
 const QUEUE_CHECK_INTERVAL: Micros = Micros::from_millis(20);
 
@@ -27,13 +28,13 @@ const QUEUE_WAIT_MAX: Micros = Micros::from_secs(8);
 const QUEUE_LENGTH_MAX: usize = 64;
 
 /// The decision on the first request in the queue.
-enum Admission {
+enum AdmissionDecision {
     /// The request is admitted, with the command to propose; `None` for a query.
     Admitted(Option<Command>),
     Deferred,
 }
 
-impl MasterService {
+impl ShardMasterService {
     /// Proposes or queues an operator's request, unless the current state rules it out.
     pub(super) fn submit_request(
         &mut self,
@@ -49,22 +50,23 @@ impl MasterService {
             }
             operation => (operation, false),
         };
-        let is_supervised = self.sends_reports || self.leader.supervisor.has_reports();
+        let is_supervised = self.sends_reports || self.leader.supervisor.has_any_node_reported();
         if !operation.moves_data() || !is_supervised {
             let command = self.validated_command(host, i, &operation)?;
             let request = ProposedRequest { caller, operation };
-            return self.propose_request(host, now, i, request, command, author.as_deref());
+            return self.propose_admin_request(host, now, i, request, command, author.as_deref());
         }
         // Reject duplicates, so that a request retried after a timeout is not executed twice.
-        if self.admission_queue.len() == QUEUE_LENGTH_MAX
-            || self.admission_queue.iter().any(|it| it.request.operation == operation)
-        {
-            return Err(busy_refusal());
+        let queue = &mut self.admission_queue;
+        let is_duplicate = queue.iter().any(|it| it.request.operation == operation);
+        if is_duplicate || queue.len() == QUEUE_LENGTH_MAX {
+            return Err(master_busy_refusal());
         }
         let request = ProposedRequest { caller, operation };
+        let arrived_at = now;
         let queued =
-            QueuedRequest { request, author, is_forced, arrived_at: now, awaits_reports: false };
-        self.admission_queue.push_back(queued);
+            QueuedRequest { request, author, is_forced, arrived_at, needs_node_reports: false };
+        queue.push_back(queued);
         self.admission_check_at.get_or_insert(now);
         Ok(())
     }
@@ -78,22 +80,22 @@ impl MasterService {
         let caller = first.request.caller;
         let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
         let deposed =
-            || refusal(GroupError::NoLeader, "another node took over; nothing was done here");
+            || new_refusal(GroupError::NoLeader, "another node took over; nothing was done here");
         let result = leader.ok_or_else(deposed).and_then(|i| {
             match self.decide_admission(host, now, i, &mut first)? {
-                Admission::Admitted(command) => {
+                Admitted(command) => {
                     let author = first.author.as_deref();
-                    self.propose_request(host, now, i, first.request, command, author)
+                    self.propose_admin_request(host, now, i, first.request, command, author)
                 }
-                Admission::Deferred if now < first.arrived_at + QUEUE_WAIT_MAX => {
+                Deferred if now < first.arrived_at + QUEUE_WAIT_MAX => {
                     self.admission_queue.push_front(first);
                     Ok(())
                 }
-                Admission::Deferred => Err(busy_refusal()),
+                Deferred => Err(master_busy_refusal()),
             }
         });
         if let Err(refusal) = result {
-            admin.answer_placement(&mut host.core, caller, Err(refusal));
+            admin.answer_placement_request(&mut host.core, caller, Err(refusal));
         }
         self.admission_check_at =
             (!self.admission_queue.is_empty()).then_some(now + QUEUE_CHECK_INTERVAL);
@@ -105,41 +107,41 @@ impl MasterService {
         now: Time,
         i: usize,
         waiting: &mut QueuedRequest,
-    ) -> Result<Admission, GroupRefusal> {
+    ) -> Result<AdmissionDecision, GroupRefusal> {
         let (replica, operation) = (&host.replicas[i], &waiting.request.operation);
         if replica.applied_index() != replica.raft.last_index() {
-            return Ok(Admission::Deferred);
+            return Ok(Deferred);
         }
         let command = self.validated_command(host, i, operation)?;
         let master = replica.shard_master.master.as_deref().expect("it has passed the checks");
         let map = master.latest();
         let down: BTreeSet<NodeId> = down_nodes(&host.core, map).collect();
-        if waiting.awaits_reports
-            && !self.leader.supervisor.has_reports_since(now, waiting.arrived_at, map, &down)
+        if waiting.needs_node_reports
+            && !self.leader.supervisor.all_nodes_reported_since(now, waiting.arrived_at, map, &down)
         {
-            return Ok(Admission::Deferred);
+            return Ok(Deferred);
         }
         let is_query = command.is_none();
-        let Some(command) = command.or_else(|| fits_query_command(master, operation)) else {
-            return Ok(Admission::Admitted(None));
+        let Some(command) = command.or_else(|| hypothetical_member_command(master, operation))
+        else {
+            return Ok(Admitted(None));
         };
         let new_node_memory =
             if let PlacementOperation::AddNode { memory, .. } = *operation { memory } else { None };
         let (time, is_forced) = (waiting.arrived_at, waiting.is_forced);
         let request =
             sunstar_placement::OperatorRequest { command, time, is_forced, new_node_memory };
-        let settled = &self.leader.converged_groups(map);
+        let settled = &self.leader.groups_matching_map(map);
         let view = build_supervisor_view(host, i, master, settled);
         match self.leader.supervisor.admit_request(now, view, &down, &request) {
-            AdmissionVerdict::Admitted(command) => {
-                Ok(Admission::Admitted(Some(command).filter(|_| !is_query)))
+            OperatorRequestVerdict::Admitted(_) if is_query => Ok(Admitted(None)),
+            OperatorRequestVerdict::Admitted(command) => Ok(Admitted(Some(command))),
+            OperatorRequestVerdict::Refused(violation) => {
+                Err(refusal_for_unsafe_change(&violation, view.cluster_version))
             }
-            AdmissionVerdict::Refused(violation) => {
-                Err(violation_to_refusal(&violation, view.version))
-            }
-            AdmissionVerdict::Deferred => {
-                waiting.awaits_reports = true;
-                Ok(Admission::Deferred)
+            OperatorRequestVerdict::Deferred => {
+                waiting.needs_node_reports = true;
+                Ok(Deferred)
             }
         }
     }
@@ -151,20 +153,20 @@ impl MasterService {
         i: usize,
         operation: &PlacementOperation,
     ) -> Result<Option<Command>, GroupRefusal> {
-        let (replica, group_progress) = (&host.replicas[i], &self.leader.progress);
-        let master = replica.shard_master.master.as_deref();
+        let (meta_leader, group_progress) = (&host.replicas[i], &self.leader.group_progress);
+        let master = meta_leader.shard_master.master.as_deref();
         let lost_empty_groups =
             master.map(|it| self.leader.lost_empty_groups(it.latest())).unwrap_or_default();
-        let checks =
-            PlacementChecks { replica, core: &host.core, group_progress, lost_empty_groups };
-        let command = checks.checked_command(operation)?;
-        if command.is_some() && replica.is_fenced_by_recovery(&host.core) {
-            return Err(refused_by_master(&Refusal::Recovering));
+        let core = &host.core;
+        let checks = PlacementChecks { meta_leader, core, group_progress, lost_empty_groups };
+        let command = checks.validate_and_build_command(operation)?;
+        if command.is_some() && meta_leader.awaits_slots_after_recovery(core) {
+            return Err(convert_master_refusal(&Refusal::Recovering));
         }
         Ok(command)
     }
 
-    fn propose_request(
+    fn propose_admin_request(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -173,15 +175,15 @@ impl MasterService {
         command: Option<Command>,
         author: Option<&str>,
     ) -> Result<(), GroupRefusal> {
-        let bytes = command.map(|it| encode_command_by(&it, author)).unwrap_or_default();
+        let bytes = command.map(|it| encode_command_with_author(&it, author)).unwrap_or_default();
         let (term, index) = host.propose_control(now, i, &Order::Govern { command: &bytes })?;
         self.leader.proposed_requests.push(term, index, request);
         Ok(())
     }
 }
 
-/// For a `Fits` query (may these nodes host this group?): returns the command that would add them as members.
-fn fits_query_command(master: &Master, operation: &PlacementOperation) -> Option<Command> {
+/// If `operation` asks whether some nodes could host a group, returns the command that would make them members.
+fn hypothetical_member_command(master: &Master, operation: &PlacementOperation) -> Option<Command> {
     let PlacementOperation::Fits { group, nodes } = operation else { return None };
     let (map, info) = (master.latest(), master.latest().group(*group)?);
     // Skip unknown and draining nodes, because the group's leader rejects those anyway.
@@ -192,9 +194,9 @@ fn fits_query_command(master: &Master, operation: &PlacementOperation) -> Option
     Some(Command::SetMembers { group: *group, members, epoch: info.members_epoch })
 }
 
-fn violation_to_refusal(violation: &SafetyViolation, version: ClusterVersion) -> GroupRefusal {
+fn refusal_for_unsafe_change(violation: &SafetyViolation, version: ClusterVersion) -> GroupRefusal {
     let upgrade = "finish the upgrade, after which the cluster can choose other nodes; or ";
     let first = if version.rules().amends_placements() { "" } else { upgrade };
     let remedy = format!("{first}{}; --force overrules this check", violation.remedy());
-    refusal(GroupError::Refused, violation.to_string()).with_remedy(remedy)
+    new_refusal(GroupError::Refused, violation.to_string()).with_remedy(remedy)
 }

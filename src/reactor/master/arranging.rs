@@ -8,39 +8,39 @@ use sunstar_base::{ClusterVersion, NodeId, Time};
 use sunstar_placement::{Command, FIRST_EPOCH, Layout, LoadForecast, META, NodeLoad, ShardMap};
 use sunstar_wire::movement::Order;
 
-use super::MasterService;
+use super::ShardMasterService;
 use super::leader::build_supervisor_view;
 use super::versions::common_version;
 use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 
-impl MasterService {
+impl ShardMasterService {
     /// Requests that the slots start out in few groups if this node bootstraps the shard master
-    /// (`Input::ConcentrateSlotsAtBootstrap`).
-    pub(crate) const fn concentrate_slots_at_bootstrap(&mut self) {
-        self.concentrates_slots = true;
+    /// (`Input::GatherSlotsAtBootstrap`).
+    pub(crate) const fn enable_initial_gathering(&mut self) {
+        self.gathers_initial_slots = true;
     }
 
     /// Returns the map with which this node bootstraps the shard master.
     pub(super) fn bootstrap_map(&self, core: &Core) -> ShardMap {
         let mut map = ShardMap::clone(&core.map);
-        if self.would_concentrate_slots(core) {
+        if self.would_gather_slots(core) {
             map.layout = Layout::New;
         }
         map
     }
 
-    fn would_concentrate_slots(&self, core: &Core) -> bool {
-        let knows = core.peers.versions.newest;
-        // Concentrate the slots even in a single-group cluster, so that they stay together when nodes join.
-        let changes = knows.rules().gathers_in_one_group() && core.map.has_initial_owners()
-            || Layout::New.resulting_owners(&core.map).is_some();
-        self.concentrates_slots && knows.rules().has_layouts() && changes
+    fn would_gather_slots(&self, core: &Core) -> bool {
+        let knows = core.peers.cluster_versions.newest;
+        // A single-group cluster has no slots to move, but marking them as concentrated keeps them together as nodes join.
+        let changes = knows.rules().gathers_in_one_group() && core.map.slots_have_initial_owners()
+            || Layout::New.resulting_slot_owners(&core.map).is_some();
+        self.gathers_initial_slots && knows.rules().has_layouts() && changes
     }
 
-    /// Whether the first map is about to be replaced by one that concentrates the slots in few groups.
-    pub(crate) fn awaits_slot_concentration(&self, host: &Host) -> bool {
+    /// Whether the cluster is new, and its initial shard map is about to change to put all slots in a few groups.
+    pub(crate) fn awaits_initial_slot_layout(&self, host: &Host) -> bool {
         let core = &host.core;
         if core.map.epoch > FIRST_EPOCH || !common_version(core, &core.map).rules().has_layouts() {
             return false;
@@ -48,11 +48,10 @@ impl MasterService {
         let state = host.index_of(META).map(|i| &host.replicas[i].shard_master);
         match state.and_then(|state| Some((state, state.master.as_ref()?))) {
             Some((state, master)) => {
-                state.should_concentrate_slots || master.latest().layout == Layout::New
+                state.should_gather_slots || master.latest().layout == Layout::New
             }
             None => {
-                core.cluster_version() == ClusterVersion::FIRST
-                    && self.would_concentrate_slots(core)
+                core.cluster_version() == ClusterVersion::FIRST && self.would_gather_slots(core)
             }
         }
     }
@@ -67,11 +66,11 @@ impl MasterService {
         load: NodeLoad,
     ) -> Option<LoadForecast> {
         let master = host.replicas[i].shard_master.master.as_ref()?;
-        let is_settled = self.leader.has_converged(master.latest());
+        let is_settled = self.leader.all_groups_match_map(master.latest());
         let planner = &mut self.leader.planner;
         planner.record_load(now, node, load);
         let step = planner.next_layout(now, master, is_settled);
-        let forecast = planner.forecast()?;
+        let forecast = planner.load_forecast()?;
         if step.is_some_and(|layout| self.maybe_change_layout(host, now, i, layout)) {
             tracing::info!(%forecast, "the slots are spread over more groups");
         }
@@ -79,9 +78,9 @@ impl MasterService {
     }
 
     /// Concentrates the slots in few groups if that was requested at bootstrap, once the cluster version allows it.
-    pub(crate) fn concentrate_initial_slots(&self, host: &mut Host, now: Time) {
+    pub(crate) fn gather_initial_slots(&self, host: &mut Host, now: Time) {
         if let Some(i) = host.index_of(META)
-            && host.replicas[i].shard_master.should_concentrate_slots
+            && host.replicas[i].shard_master.should_gather_slots
             && self.maybe_change_layout(host, now, i, Layout::New)
         {
             tracing::info!("the slots of the new cluster are gathered until spreading pays");
@@ -92,9 +91,9 @@ impl MasterService {
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_deref();
         let Some(master) = master.filter(|_| may_propose(host, i)) else { return false };
-        let settled = &self.leader.converged_groups(master.latest());
+        let settled = &self.leader.groups_matching_map(master.latest());
         let view = build_supervisor_view(host, i, master, settled);
-        match self.leader.supervisor.layout_command(now, view, layout) {
+        match self.leader.supervisor.checked_layout_command(now, view, layout) {
             Ok(command) => try_propose_command(host, now, i, &command),
             Err(objection) => {
                 tracing::warn!(%objection, "spreading the slots would pay, but they stay");
@@ -111,7 +110,7 @@ pub(super) fn may_propose(host: &Host, i: usize) -> bool {
     replica.is_trusted_leader()
         && replica.machine.rules().has_layouts()
         && replica.applied_index() == replica.raft.last_index()
-        && !replica.is_fenced_by_recovery(&host.core)
+        && !replica.awaits_slots_after_recovery(&host.core)
 }
 
 /// Proposes an automatic shard master command, if that is allowed now. Returns whether it was proposed.

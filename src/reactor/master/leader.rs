@@ -10,7 +10,7 @@ use sunstar_placement::{
 };
 
 use super::reconciler::SlotReconciler;
-use crate::admin::Caller;
+use crate::admin::AdminCaller;
 use crate::host::Host;
 use crate::messages::master::{GroupProgress, PlacementOperation};
 use crate::peers::Peers;
@@ -29,14 +29,14 @@ pub(super) struct MasterLeader {
     /// The requests that were proposed here and are not applied yet.
     pub(super) proposed_requests: PendingProposals<ProposedRequest>,
     /// Each group's progress, as its leader last reported it. Cleared when group 0's leader changes.
-    pub(super) progress: BTreeMap<GroupId, GroupProgress>,
+    pub(super) group_progress: BTreeMap<GroupId, GroupProgress>,
     /// For each node: the epoch of the last map sent, the send time, and the number of resends. Cleared on a leader
     /// change, and when the node comes up or its link is reset.
     sent_maps: VecMap<NodeId, (u64, Time, u32)>,
     /// The map epoch that each node has acknowledged. Cleared like `sent_maps`.
-    acked_epochs: VecMap<NodeId, u64>,
+    acked_map_epoch_by_node: VecMap<NodeId, u64>,
     /// When the map is resent to the nodes that have not confirmed it.
-    pub(super) resend_at: Option<Time>,
+    pub(super) resend_map_at: Option<Time>,
     /// The term in which this replica leads group 0, if it does.
     pub(super) term: Option<Term>,
     /// The term in which this replica proposed the shard master's first map.
@@ -45,7 +45,7 @@ pub(super) struct MasterLeader {
     pub(super) reconciler: Option<SlotReconciler>,
     /// When to run the next step of reassigning slots after a forced recovery.
     pub(super) reconcile_at: Option<Time>,
-    /// Plans slot spreading from the nodes' load reports. Reset on a leader change.
+    /// Decides from the nodes' load whether to spread the slots over more groups. Reset on a leader change.
     pub(super) planner: LayoutPlanner,
     /// Plans repairs and balancing from the nodes' status reports. Reset on a leader change.
     pub(super) supervisor: Supervisor,
@@ -59,7 +59,7 @@ pub(super) struct MasterLeader {
 
 #[derive(Debug)]
 pub(super) struct ProposedRequest {
-    pub(super) caller: Caller,
+    pub(super) caller: AdminCaller,
     pub(super) operation: PlacementOperation,
 }
 
@@ -70,7 +70,7 @@ pub(super) struct QueuedRequest {
     pub(super) is_forced: bool,
     pub(super) arrived_at: Time,
     /// The supervisor wants newer reports from the nodes before it decides the request.
-    pub(super) awaits_reports: bool,
+    pub(super) needs_node_reports: bool,
 }
 
 impl MasterLeader {
@@ -80,9 +80,9 @@ impl MasterLeader {
         if self.term == leads {
             return false;
         }
-        self.progress.clear();
+        self.group_progress.clear();
         self.sent_maps.clear();
-        self.acked_epochs.clear();
+        self.acked_map_epoch_by_node.clear();
         self.change_authors.clear();
         (self.planner, self.supervisor) = Default::default();
         (self.reconciler, self.reconcile_at) = (None, None);
@@ -93,37 +93,36 @@ impl MasterLeader {
 
     /// Remembers or withdraws the author of a manual change of `group`
     /// (`MasterRequest::Attribute`).
-    pub(super) fn record_author(
+    pub(super) fn record_change_author(
         &mut self,
         now: Time,
         group: GroupId,
         author: String,
         is_withdrawn: bool,
     ) {
+        let authors = &mut self.change_authors;
         if !is_withdrawn {
-            self.change_authors.push_back((group, author, now));
-        } else if let Some(at) =
-            self.change_authors.iter().rposition(|it| it.0 == group && it.1 == author)
-        {
-            self.change_authors.remove(at);
+            authors.push_back((group, author, now));
+        } else if let Some(at) = authors.iter().rposition(|it| it.0 == group && it.1 == author) {
+            authors.remove(at);
         }
-        if self.change_authors.len() > CHANGE_AUTHORS_MAX {
-            self.change_authors.pop_front();
+        if authors.len() > CHANGE_AUTHORS_MAX {
+            authors.pop_front();
         }
     }
 
     /// Returns the author of the last recent manual change of `group`.
-    pub(super) fn author_of(&self, now: Time, group: GroupId) -> Option<&str> {
+    pub(super) fn last_change_author(&self, now: Time, group: GroupId) -> Option<&str> {
         let (_, author, at) = self.change_authors.iter().rfind(|it| it.0.base() == group.base())?;
         (now < *at + CHANGE_AUTHOR_TTL).then_some(author)
     }
 
     /// The nodes that are to be sent the map of `epoch` now. Sets the timer while any node lacks it.
     pub(super) fn nodes_to_sync(&mut self, now: Time, epoch: u64, peers: &Peers) -> Vec<NodeId> {
-        let mut nodes = if self.distributes_maps() { peers.up_nodes() } else { Vec::new() };
-        nodes.retain(|node| self.acked_epochs.get(node).is_none_or(|known| *known < epoch));
+        let mut nodes = if self.is_shard_map_distributor() { peers.up_nodes() } else { Vec::new() };
+        nodes.retain(|&node| self.map_epoch_acked_by(node).is_none_or(|known| known < epoch));
         if !nodes.is_empty() {
-            self.resend_at = Some(now + RESEND_BACKOFF.first);
+            self.resend_map_at = Some(now + RESEND_BACKOFF.first);
         }
         let due = |&(sent_epoch, at, repeats): &(u64, Time, u32)| {
             sent_epoch < epoch || at + RESEND_BACKOFF.after(repeats) <= now
@@ -137,59 +136,61 @@ impl MasterLeader {
         self.sent_maps.insert(node, (epoch, now, before.map_or(0, |it| it.2.saturating_add(1))));
     }
 
-    /// Whether every group of the initial shard map has reported adopting a map, and so has created its slots.
-    pub(super) fn all_slots_created(&self, map: &ShardMap) -> bool {
+    /// Whether all initial groups have created their slots, which each does when it adopts its first shard map.
+    pub(super) fn are_initial_slots_created(&self, map: &ShardMap) -> bool {
         let mut first = map.groups.iter().filter(|info| info.born == FIRST_EPOCH);
-        first.all(|info| self.progress.get(&info.id).is_some_and(|at| at.epoch > 0))
+        first.all(|info| self.group_progress.get(&info.id).is_some_and(|at| at.epoch > 0))
     }
 
     /// Whether every group has reported that its slots and members match `map`.
-    pub(super) fn has_converged(&self, map: &ShardMap) -> bool {
+    pub(super) fn all_groups_match_map(&self, map: &ShardMap) -> bool {
         map.groups.iter().all(|info| {
-            self.progress.get(&info.id).is_some_and(|at| {
+            self.group_progress.get(&info.id).is_some_and(|at| {
                 at.has_finished_epoch(map.epoch) && at.members_epoch >= info.members_epoch
             })
         })
     }
 
-    /// Returns the groups whose members match `map`. Group 0 always counts: it sends no reports, and converges quickly.
-    pub(super) fn converged_groups(&self, map: &ShardMap) -> BTreeSet<GroupId> {
+    /// Returns the groups that report having the members which `map` assigns them. The shard master's own group is
+    /// always included, because it sends no reports and changes its members quickly.
+    pub(super) fn groups_matching_map(&self, map: &ShardMap) -> BTreeSet<GroupId> {
         let groups = map.groups.iter().filter(|info| {
-            self.progress.get(&info.id).is_some_and(|at| at.members_epoch >= info.members_epoch)
+            let progress = self.group_progress.get(&info.id);
+            progress.is_some_and(|at| at.members_epoch >= info.members_epoch)
         });
         groups.map(|info| info.id).chain([META]).collect()
     }
 
     /// Whether this node leads group 0, and so keeps sending the newest map to every other node.
-    pub(super) fn distributes_maps(&self) -> bool {
+    pub(super) fn is_shard_map_distributor(&self) -> bool {
         self.term.is_some()
     }
 
-    pub(super) fn acked_epoch(&self, node: NodeId) -> Option<u64> {
-        self.acked_epochs.get(&node).copied()
+    pub(super) fn map_epoch_acked_by(&self, node: NodeId) -> Option<u64> {
+        self.acked_map_epoch_by_node.get(&node).copied()
     }
 
     /// Forgets which map `node` has, because it may have missed one.
     pub(super) fn reset_map_state(&mut self, node: NodeId) {
         self.sent_maps.remove(&node);
-        self.acked_epochs.remove(&node);
+        self.acked_map_epoch_by_node.remove(&node);
     }
 
     pub(super) fn record_map_ack(&mut self, node: NodeId, epoch: u64) {
         if self.term.is_some() {
-            self.acked_epochs.insert(node, epoch);
+            self.acked_map_epoch_by_node.insert(node, epoch);
         }
     }
 }
 
-/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `converged_groups` is the result
-/// of [`MasterLeader::converged_groups`] for the newest map.
+/// Builds the supervisor's view of the shard master, whose leader is the replica at `i`. `groups_matching_map` is the result
+/// of [`MasterLeader::groups_matching_map`] for the newest map.
 pub(super) fn build_supervisor_view<'a>(
     host: &Host,
     i: usize,
     master: &'a Master,
-    converged_groups: &'a BTreeSet<GroupId>,
+    groups_matching_map: &'a BTreeSet<GroupId>,
 ) -> MasterView<'a> {
-    let version = host.replicas[i].machine.version();
-    MasterView { master, version, leader: host.core.config.node, converged_groups }
+    let cluster_version = host.replicas[i].machine.cluster_version();
+    MasterView { master, cluster_version, leader: host.core.config.node, groups_matching_map }
 }

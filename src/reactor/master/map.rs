@@ -25,20 +25,20 @@ use sunstar_base::{CoreId, Micros, NodeId, Term, Time};
 use sunstar_placement::META;
 use sunstar_wire::peer::PeerBody;
 
-use super::MasterService;
+use super::ShardMasterService;
 use crate::convert::map::{decode_map, encode_map};
 use crate::core::Core;
-use crate::effects::{CoreMessage, MapWrite};
+use crate::effects::{CoreMessage, ShardMapWrite};
 use crate::host::Host;
 use crate::movement::SlotMover;
 
 /// The time after which a map that is not durable yet is overdue.
 const MAP_WRITE_TIMEOUT: Micros = Micros::from_millis(500);
 
-impl MasterService {
+impl ShardMasterService {
     /// Returns the epoch of the newest map received, whether it is durable or not.
     pub(super) fn newest_epoch(&self, core: &Core) -> u64 {
-        self.writing_epoch().unwrap_or(core.map.epoch)
+        self.map_epoch_being_persisted().unwrap_or(core.map.epoch)
     }
 
     /// Handles a map from another node or from the local replica of group 0, and persists it if it is newer.
@@ -50,7 +50,7 @@ impl MasterService {
         epoch: u64,
         bytes: &[u8],
     ) {
-        // The map is resent until this node acknowledges it, so each resend can check for an overdue write.
+        // Check if writing a map to disk is overdue. This runs repeatedly, as maps are resent until acknowledged.
         self.broadcast_overdue_map(host, movement, now);
         if epoch <= self.newest_epoch(&host.core) || host.core.config.core != CoreId(0) {
             return;
@@ -62,25 +62,25 @@ impl MasterService {
             }
             Err(error) => return tracing::warn!(epoch, %error, "a shard map is refused"),
         }
-        let write = MapWrite { epoch, bytes: bytes.to_vec() };
-        if self.maps.unpersisted_map.replace(write.clone()).is_none() {
-            self.maps.writing_since = now;
+        let write = ShardMapWrite { epoch, bytes: bytes.to_vec() };
+        if self.pending_shard_maps.unpersisted_map.replace(write.clone()).is_none() {
+            self.pending_shard_maps.writing_since = now;
         }
-        self.maps.write_to_issue = Some(write);
+        self.pending_shard_maps.next_shard_map_write = Some(write);
     }
 
     fn broadcast_overdue_map(&self, host: &mut Host, movement: &mut SlotMover, now: Time) {
-        let is_overdue = self.maps.writing_since + MAP_WRITE_TIMEOUT <= now;
-        let is_new =
-            |write: &&MapWrite| is_overdue && write.epoch > host.core.migration_map().epoch;
-        let overdue = self.maps.unpersisted_map.as_ref().filter(is_new).cloned();
-        let Some(MapWrite { bytes, .. }) = overdue else { return };
-        host.core.broadcast_to_cores(|| CoreMessage::MapOverdue { bytes: bytes.clone() });
+        let is_overdue = self.pending_shard_maps.writing_since + MAP_WRITE_TIMEOUT <= now;
+        let epoch_in_use = host.core.shard_map_for_migration().epoch;
+        let is_new = |write: &&ShardMapWrite| is_overdue && write.epoch > epoch_in_use;
+        let overdue = self.pending_shard_maps.unpersisted_map.as_ref().filter(is_new).cloned();
+        let Some(ShardMapWrite { bytes, .. }) = overdue else { return };
+        host.core.broadcast_to_cores(|| CoreMessage::ShardMapWriteOverdue { bytes: bytes.clone() });
         use_overdue_map(host, movement, &bytes);
     }
 
     /// Handles another node's map. Empty `bytes` only confirm that the node has the map of `epoch`.
-    pub(crate) fn handle_map_message(
+    pub(crate) fn handle_peer_shard_map(
         &mut self,
         host: &mut Host,
         movement: &mut SlotMover,
@@ -91,21 +91,21 @@ impl MasterService {
     ) {
         if bytes.is_empty() {
             self.leader.record_map_ack(from, epoch);
-            return self.compare_maps(&mut host.core, from, epoch);
+            return self.sync_shard_map_with_peer(&mut host.core, from, epoch);
         }
         self.receive_map(host, movement, now, epoch, bytes);
         if host.core.map.epoch >= epoch {
             send_map_epoch(&mut host.core, from);
-            resend_progress(host, movement);
+            resend_migration_progress(host, movement);
         }
     }
 
     /// Compares this node's map with another node's of `epoch`, so that the one with the older map
     /// gets the newer.
-    fn compare_maps(&self, core: &mut Core, peer: NodeId, epoch: u64) {
+    fn sync_shard_map_with_peer(&self, core: &mut Core, peer: NodeId, epoch: u64) {
         if epoch > self.newest_epoch(core) {
             send_map_epoch(core, peer);
-        } else if epoch < core.map.epoch && !self.leader.distributes_maps() {
+        } else if epoch < core.map.epoch && !self.leader.is_shard_map_distributor() {
             let (epoch, bytes) = (core.map.epoch, encode_map(&core.map));
             let body = PeerBody::Map { epoch, body: &bytes };
             core.peers.send_body(peer, META, Term(0), &body);
@@ -119,20 +119,20 @@ impl MasterService {
     }
 }
 
-/// Starts using a map for slot migration although it is not durable yet. Core 0 has verified `bytes`.
+/// Lets slot migrations use a newer shard map whose disk write is overdue. Core 0 has already validated `bytes`.
 pub(crate) fn use_overdue_map(host: &mut Host, movement: &mut SlotMover, bytes: &[u8]) {
     let map = decode_map(bytes).expect("core 0 has read it");
-    if map.epoch > host.core.migration_map().epoch {
-        host.core.overdue_map = Some(Rc::new(map));
-        movement.resend_progress(host);
+    if map.epoch > host.core.shard_map_for_migration().epoch {
+        host.core.overdue_shard_map = Some(Rc::new(map));
+        movement.resend_migration_progress(host);
     }
 }
 
 /// Makes this node's group leaders resend their progress, which group 0's current leader may not have.
-pub(super) fn resend_progress(host: &mut Host, movement: &mut SlotMover) {
+pub(super) fn resend_migration_progress(host: &mut Host, movement: &mut SlotMover) {
     let bytes = encode_map(&host.core.map);
     send_map_to_cores(&mut host.core, &bytes);
-    movement.resend_progress(host);
+    movement.resend_migration_progress(host);
 }
 
 pub(crate) fn send_map_to_cores(core: &mut Core, bytes: &[u8]) {

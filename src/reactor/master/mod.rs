@@ -1,6 +1,6 @@
 //! Handles admin requests to the shard master, about nodes, groups and slot ownership.
 //!
-//! Owns the core's [`MasterService`]; the shard master itself is in `state::master`. The submodules serve to decide
+//! Owns the core's [`ShardMasterService`]; the shard master itself is in `state::master`. The submodules serve to decide
 //! `requests` (`admission` those that move data), to store and spread each new `map`, to raise the cluster's version
 //! (`versions`), to gather and spread slots (`arranging`), to repair and balance (`supervising`), to replace idle
 //! groups that are `stranded`, and to reconcile groups after a recovery (`reconciling`).
@@ -37,73 +37,78 @@ use sunstar_placement::ShardMap;
 
 use self::leader::{MasterLeader, QueuedRequest};
 use crate::core::Core;
-use crate::effects::{Effects, MapWrite};
+use crate::effects::{Effects, ShardMapWrite};
 
 /// The core's state for shard master requests, shard map updates and version upgrades.
 #[derive(Default)]
-pub(crate) struct MasterService {
-    maps: PendingMaps,
-    /// The positions of the replicas that need a version upgrade, or have a newer version than this core knows of.
+pub(crate) struct ShardMasterService {
+    pending_shard_maps: PendingShardMaps,
+    /// The indices of the replicas whose cluster version needs an upgrade, or is newer than this core knows of.
     pending_upgrades: VecSet<usize>,
     /// The volatile state that this core needs while it leads group 0.
     leader: MasterLeader,
     /// The requests that may move data, in arrival order, until they are proposed or rejected.
     admission_queue: VecDeque<QueuedRequest>,
-    /// When the first request in `admission_queue` is next checked for admission.
+    /// When to check again whether the oldest queued request to move data can be proposed.
     admission_check_at: Option<Time>,
-    /// Whether this node sends status reports to the shard master. If so, other nodes do too, and a new leader waits
-    /// for their reports.
+    /// Whether this node sends status reports to the shard master. If so, it assumes that all nodes do, and waits for
+    /// their reports when it becomes the shard master's leader.
     sends_reports: bool,
     /// Whether a cluster that this node bootstraps starts with its slots concentrated in few groups.
-    concentrates_slots: bool,
+    gathers_initial_slots: bool,
     /// Whether a cluster that this node bootstraps rebalances automatically; `None` if it gets no placement policy.
     pub(crate) auto_balance_at_bootstrap: Option<bool>,
 }
 
-impl MasterService {
+impl ShardMasterService {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let MasterLeader { resend_at, reconcile_at, idle_group_check_at, supervisor, .. } =
-            &self.leader;
-        let (replan_at, admit_at) = (supervisor.replan_due_at(), self.admission_check_at);
-        let deadlines = [*resend_at, *reconcile_at, *idle_group_check_at, replan_at, admit_at];
+        let deadlines = [
+            self.leader.resend_map_at,
+            self.leader.reconcile_at,
+            self.leader.idle_group_check_at,
+            self.leader.supervisor.replan_due_at(),
+            self.admission_check_at,
+        ];
         let due = deadlines.into_iter().flatten().min();
         if self.pending_upgrades.is_empty() { due } else { Some(Time(0)) }
     }
 
-    /// Moves to `effects` the map that is to be written, and the one that was adopted.
-    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
-        effects.map_write = self.maps.write_to_issue.take().or(effects.map_write.take());
-        effects.map_adopted = self.maps.newly_adopted.take().or(effects.map_adopted.take());
+    /// Reports through `effects` any shard map that must be written to disk, and any that this core has begun to use.
+    pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
+        let maps = &mut self.pending_shard_maps;
+        effects.shard_map_write =
+            maps.next_shard_map_write.take().or(effects.shard_map_write.take());
+        effects.map_adopted = maps.newly_adopted.take().or(effects.map_adopted.take());
     }
 
-    pub(crate) fn writing_epoch(&self) -> Option<u64> {
-        self.maps.unpersisted_map.as_ref().map(|write| write.epoch)
+    pub(crate) fn map_epoch_being_persisted(&self) -> Option<u64> {
+        self.pending_shard_maps.unpersisted_map.as_ref().map(|write| write.epoch)
     }
 
     /// Records that the map of `epoch` is durable. Returns its bytes, unless a newer map has arrived meanwhile.
     pub(crate) fn finish_map_write(&mut self, epoch: u64) -> Option<Vec<u8>> {
-        self.maps.unpersisted_map.take_if(|write| write.epoch == epoch).map(|write| write.bytes)
+        Some(self.pending_shard_maps.unpersisted_map.take_if(|write| write.epoch == epoch)?.bytes)
     }
 
-    pub(crate) fn adopt_map(&mut self, core: &mut Core, map: ShardMap) {
+    pub(crate) fn adopt_shard_map(&mut self, core: &mut Core, map: ShardMap) {
         tracing::info!(epoch = map.epoch, core = %core.config.core, "a new shard map");
-        core.overdue_map.take_if(|overdue| overdue.epoch <= map.epoch);
+        core.overdue_shard_map.take_if(|overdue| overdue.epoch <= map.epoch);
         core.map = Rc::new(map);
-        core.directory.follow_map(&core.map);
-        core.peers.invalidate_mesh();
-        self.maps.newly_adopted = Some(core.map.clone());
+        core.group_directory.update_from_shard_map(&core.map);
+        core.peers.mark_monitored_set_stale();
+        self.pending_shard_maps.newly_adopted = Some(core.map.clone());
     }
 }
 
 /// The shard maps that are waiting to be persisted (on core 0) or reported to the driver.
 #[derive(Debug, Default)]
-struct PendingMaps {
+struct PendingShardMaps {
     /// The newest map received, until it is durable.
-    unpersisted_map: Option<MapWrite>,
+    unpersisted_map: Option<ShardMapWrite>,
     /// The time since which a received shard map has been waiting to be written to disk.
     writing_since: Time,
-    /// The map to put into `Effects::map_write` at the end of the event-loop turn.
-    write_to_issue: Option<MapWrite>,
+    /// The map to put into `Effects::shard_map_write` at the end of the event-loop turn.
+    next_shard_map_write: Option<ShardMapWrite>,
     /// The map to put into `Effects::map_adopted` at the end of the event-loop turn.
     newly_adopted: Option<Rc<ShardMap>>,
 }

@@ -26,13 +26,13 @@
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, NodeId, Time, WallTime};
 use sunstar_placement::{LostSlots, META, Master, ShardMap, SlotReconciliation};
-use sunstar_wire::movement::{InventoryReport, Message, Order};
+use sunstar_wire::movement::{Message, Order, SlotInventoryReport};
 
-use super::MasterService;
+use super::ShardMasterService;
 use super::reconciler::{
     LOG_INTERVAL, ReconcileOutcome, ReconcileStage, SlotReconciler, to_slot_runs,
 };
-use super::torn_transactions::TornTransaction;
+use super::torn_transactions::PartlyAppliedTransaction;
 use crate::convert::map::encode_map;
 use crate::core::Core;
 use crate::host::Host;
@@ -44,9 +44,9 @@ use crate::state::master::MasterDecision;
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
 /// The map epochs skipped after a forced recovery, to get ahead of any map that an unreachable node may have.
-const RECOVERY_EPOCH_JUMP: u64 = 1_000;
+const EPOCHS_SKIPPED_IN_RECOVERY: u64 = 1_000;
 
-impl MasterService {
+impl ShardMasterService {
     /// Handles a group's slot inventory. A halted group also sends one unprompted, which starts a reconciliation.
     pub(super) fn handle_inventory(
         &mut self,
@@ -54,34 +54,39 @@ impl MasterService {
         movement: &mut SlotMover,
         now: Time,
         i: usize,
-        answer: &InventoryReport,
+        answer: &SlotInventoryReport,
     ) {
         let group = answer.group;
         let master = self.master_if_can_reconcile(host, i);
         if master.is_none_or(|it| newest_map(&host.core, it).group(group).is_none()) {
             return;
         }
-        let is_counted = |reconciler: &SlotReconciler| {
-            let known = reconciler.inventories.get(&group);
-            known.is_some_and(|it| (it.round, it.halt_index) == (answer.round, answer.halt_index))
+        let halt_of = |it: &SlotInventoryReport| (it.round, it.migration_halt_log_index);
+        let is_counted = |it: &SlotReconciler| {
+            it.slot_inventories.get(&group).map(halt_of) == Some(halt_of(answer))
         };
         match &self.leader.reconciler {
             Some(reconciler) if reconciler.is_waiting() => {}
             Some(reconciler) if is_counted(reconciler) => {
-                return self.send_slots(host, movement, now, group);
+                return self.send_slot_assignment(host, movement, now, group);
             }
             // A slot assignment is already proposed, so ignore this report. The group asks again once that is applied.
             Some(SlotReconciler { stage: ReconcileStage::Proposed(..), .. }) => return,
-            _ if answer.halt_index == Index::ZERO => return,
+            _ if answer.migration_halt_log_index == Index::ZERO => return,
             _ => self.begin_reconciliation(host, now, i),
         }
         let leader = &mut self.leader;
-        leader.reconciler.as_mut().expect("it is open").inventories.insert(group, answer.clone());
+        leader
+            .reconciler
+            .as_mut()
+            .expect("it is open")
+            .slot_inventories
+            .insert(group, answer.clone());
         leader.reconcile_at = Some(now);
     }
 
-    /// After the shard master's group applied entries: starts reassigning slots if a forced recovery requires it, or
-    /// schedules sending the committed assignment to the groups.
+    /// Advances the reassignment of slots that follows `recover-quorum`: starts it if needed or, once it has committed,
+    /// schedules sending it to the groups. Call this after the shard master has applied entries.
     pub(super) fn update_reconciliation(
         &mut self,
         host: &mut Host,
@@ -96,18 +101,19 @@ impl MasterService {
             && *index <= applied
         {
             if decisions.iter().any(|it| it.index == *index && it.result.is_ok()) {
-                let (epoch, losses) = (outcome.epoch + 1, &outcome.reconciliation.losses);
+                let (epoch, losses) = (outcome.epoch + 1, &outcome.slot_reconciliation.losses);
                 tracing::warn!(epoch, "the groups are reconciled after a recovery; {losses}");
-                for torn in &outcome.torn_transactions {
+                for torn in &outcome.partly_applied_txns {
                     tracing::warn!(epoch, "{torn}");
                 }
-                reconciler.stage = ReconcileStage::Decided(outcome.clone());
+                reconciler.stage = ReconcileStage::SlotOwnersDecided(outcome.clone());
                 leader.reconcile_at = Some(now);
             } else {
                 leader.reconciler = None;
             }
         }
-        let is_over = |it: &SlotReconciler| matches!(it.stage, ReconcileStage::Decided(_));
+        let is_over =
+            |it: &SlotReconciler| matches!(it.stage, ReconcileStage::SlotOwnersDecided(_));
         let is_idle =
             leader.reconcile_at.is_none() && leader.reconciler.as_ref().is_none_or(is_over);
         let is_needed = |master| needs_reconciliation(host, i, master);
@@ -117,7 +123,12 @@ impl MasterService {
     }
 
     /// Runs the next step, if due, of deciding which group owns each slot after a forced recovery.
-    pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time) {
+    pub(crate) fn reconcile_slot_owners(
+        &mut self,
+        host: &mut Host,
+        movement: &mut SlotMover,
+        now: Time,
+    ) {
         if self.leader.reconcile_at.take_if(|at| *at <= now).is_none() {
             return;
         }
@@ -129,16 +140,16 @@ impl MasterService {
         {
             return;
         }
-        let groups: Vec<GroupId> = reconciler.inventories.keys().copied().collect();
+        let groups: Vec<GroupId> = reconciler.slot_inventories.keys().copied().collect();
         self.leader.reconcile_at = reconciler.is_waiting().then_some(reconciler.next_query_at);
         self.leader.reconciler = Some(reconciler);
         for group in groups {
-            self.send_slots(host, movement, now, group);
+            self.send_slot_assignment(host, movement, now, group);
         }
     }
 
-    /// Returns the shard master if this replica leads it, has applied all entries of earlier terms, and has a version
-    /// that supports reconciliation.
+    /// Returns the shard master if this replica leads it, has applied all entries of earlier terms, and has a cluster
+    /// version that can reassign slots after a quorum loss.
     fn master_if_can_reconcile<'a>(&self, host: &'a Host, i: usize) -> Option<&'a Master> {
         let replica = &host.replicas[i];
         let leads = self.leader.term == Some(replica.raft.term()) && replica.is_trusted_leader();
@@ -148,7 +159,7 @@ impl MasterService {
     }
 
     fn begin_reconciliation(&mut self, host: &mut Host, now: Time, i: usize) {
-        // The term alone is no unique ID, because a recovered group 0 may reach the same term twice.
+        // Use a random ID, not the Raft term: after a forced recovery, the metadata group may repeat a term.
         let seed = host.core.config.seed ^ host.replicas[i].raft.term().0.rotate_left(48);
         let round = fastrand::Rng::with_seed(seed ^ host.core.config.clock(now).0).u64(..);
         let round = round.wrapping_add(host.core.next_id());
@@ -156,8 +167,8 @@ impl MasterService {
         self.leader.reconcile_at = Some(now);
     }
 
-    /// Queries the groups for their slot inventories, and advances the reconciliation once all have answered. Returns
-    /// whether the reconciliation is needed at all.
+    /// Asks every group which slots it has and, once all have answered, takes the next step towards giving each slot
+    /// one owner. Returns whether this repair after a lost quorum is needed at all.
     fn advance_reconciliation(
         &self,
         host: &mut Host,
@@ -168,28 +179,31 @@ impl MasterService {
         reconciler: &mut SlotReconciler,
     ) -> bool {
         let map = newest_map(&host.core, master).clone();
-        reconciler.inventories.retain(|&group, _| map.group(group).is_some());
+        reconciler.slot_inventories.retain(|&group, _| map.group(group).is_some());
         let lost_groups = reconciler.abandoned_groups(master, now);
         let mut groups = reconciler.missing_groups(&map);
         groups.retain(|group| !lost_groups.contains(group));
         let is_suspect = needs_reconciliation(host, i, master);
-        let nodes =
-            if is_suspect { self.unconfirmed(&host.core, reconciler, &map) } else { Vec::new() };
-        let early = host.replicas[i].slots.legacy_lost_groups().map(<[_]>::to_vec);
+        let nodes = if is_suspect {
+            self.nodes_maybe_with_newer_map(&host.core, reconciler, &map)
+        } else {
+            Vec::new()
+        };
+        let early = host.replicas[i].slots.lost_groups_awaiting_upgrade().map(<[_]>::to_vec);
         let is_complete = groups.is_empty()
             && early.is_none()
-            && (nodes.is_empty() || !reconciler.is_within_timeout(now))
-            && reconciler.inventories.values().all(|it| it.map_epoch <= map.epoch);
+            && (nodes.is_empty() || !reconciler.is_before_answer_deadline(now))
+            && reconciler.slot_inventories.values().all(|it| it.map_epoch <= map.epoch);
         if is_complete && matches!(reconciler.stage, ReconcileStage::ProbingGroups) {
             (reconciler.stage, reconciler.next_query_at, reconciler.attempts) =
                 (ReconcileStage::CollectingSlots, now, 0);
-            // If no shard map can have been lost and no group has halted its slot moves, a stale message started this
-            // reconciliation, so end it.
-            return is_suspect
-                || reconciler.inventories.values().any(|it| it.halt_index > Index::ZERO);
+            // Continue the recovery only if a shard map may have been lost or some group has halted its slot moves.
+            // Otherwise it was started by a stale message, and there is nothing to repair.
+            let mut reports = reconciler.slot_inventories.values();
+            return is_suspect || reports.any(|it| it.migration_halt_log_index > Index::ZERO);
         }
         if is_complete {
-            let skipped = if nodes.is_empty() { 0 } else { RECOVERY_EPOCH_JUMP };
+            let skipped = if nodes.is_empty() { 0 } else { EPOCHS_SKIPPED_IN_RECOVERY };
             propose_slot_assignment(host, now, i, master, reconciler, skipped, lost_groups);
         }
         if now >= reconciler.next_query_at {
@@ -199,9 +213,10 @@ impl MasterService {
             let round = if is_collecting { reconciler.attempt_id } else { 0 };
             for &group in &groups {
                 let query = Message::Census { round };
-                movement.send_message(host, now, META, group, Route::All, &query);
+                movement.send_message(host, now, META, group, Route::DirectAndRelayed, &query);
             }
-            if let Some(lost_groups) = early.filter(|_| !host.replicas[i].has_control_in_flight()) {
+            let unlogged = early.filter(|_| !host.replicas[i].has_pending_control_entry());
+            if let Some(lost_groups) = unlogged {
                 host.queue_control_entry(i, &Order::Recovered { lost_groups });
             }
         }
@@ -216,16 +231,21 @@ impl MasterService {
     }
 
     /// Returns the nodes that may have a newer map than `map`, except those that a forced recovery removed from a group.
-    fn unconfirmed(&self, core: &Core, reconciler: &SlotReconciler, map: &ShardMap) -> Vec<NodeId> {
+    fn nodes_maybe_with_newer_map(
+        &self,
+        core: &Core,
+        reconciler: &SlotReconciler,
+        map: &ShardMap,
+    ) -> Vec<NodeId> {
         let recovered =
-            reconciler.inventories.values().filter(|it| it.inventory.is_force_recovered);
+            reconciler.slot_inventories.values().filter(|it| it.inventory.is_force_recovered);
         let recovered: Vec<GroupId> = recovered.map(|it| it.group).chain([META]).collect();
         let leaves_out = |group: GroupId, node: NodeId| {
-            let known = core.directory.find(group).filter(|known| known.has_had_leader());
+            let known = core.group_directory.find(group).filter(|known| known.has_had_leader());
             map.group(group).is_some_and(|info| info.members.contains(&node))
                 && known.is_some_and(|known| !known.configuration.is_voter(node))
         };
-        let is_unconfirmed = |&node: &NodeId| match self.leader.acked_epoch(node) {
+        let is_unconfirmed = |&node: &NodeId| match self.leader.map_epoch_acked_by(node) {
             Some(epoch) => epoch > map.epoch,
             None if core.peers.is_up(node) => true,
             None => !recovered.iter().any(|&group| leaves_out(group, node)),
@@ -234,7 +254,13 @@ impl MasterService {
         others.filter(is_unconfirmed).collect()
     }
 
-    fn send_slots(&self, host: &mut Host, movement: &mut SlotMover, now: Time, group: GroupId) {
+    fn send_slot_assignment(
+        &self,
+        host: &mut Host,
+        movement: &mut SlotMover,
+        now: Time,
+        group: GroupId,
+    ) {
         if let Some(award) = self.leader.reconciler.as_ref().and_then(|it| it.slots_of(group)) {
             movement.send_message(host, now, META, group, Route::LastKnown, &Message::Award(award));
         }
@@ -243,13 +269,13 @@ impl MasterService {
 
 /// Whether the shard master may have lost map epochs, so that slot ownership must be reconciled.
 fn needs_reconciliation(host: &Host, i: usize, master: &Master) -> bool {
-    master.pending_recovery().is_some()
-        || host.replicas[i].slots.legacy_lost_groups().is_some()
-        || master.latest().epoch < host.core.migration_map().epoch
+    master.unreconciled_lost_groups().is_some()
+        || host.replicas[i].slots.lost_groups_awaiting_upgrade().is_some()
+        || master.latest().epoch < host.core.shard_map_for_migration().epoch
 }
 
 fn newest_map<'a>(core: &'a Core, master: &'a Master) -> &'a ShardMap {
-    let here = core.migration_map();
+    let here = core.shard_map_for_migration();
     if here.epoch > master.latest().epoch { here } else { master.latest() }
 }
 
@@ -264,28 +290,31 @@ fn propose_slot_assignment(
 ) {
     let newest = newest_map(&host.core, master);
     let epoch =
-        reconciler.inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max) + skipped;
+        reconciler.slot_inventories.values().map(|it| it.epoch).fold(newest.epoch, u64::max)
+            + skipped;
     let mut next = master.clone();
     let losses = LostSlots::default();
-    if next.reconcile(newest.clone(), epoch + 1, &lost_groups, losses, WallTime(0)).is_err() {
+    if next.finish_recovery(newest.clone(), epoch + 1, &lost_groups, losses, WallTime(0)).is_err() {
         return;
     }
-    let inventories = reconciler.inventories.iter().map(|(&group, it)| (group, &it.inventory));
+    let inventories = reconciler.slot_inventories.iter().map(|(&group, it)| (group, &it.inventory));
     let mut reconciliation = SlotReconciliation::new(&inventories.collect(), next.latest());
-    let traces = reconciler.inventories.iter().map(|(&group, it)| (group, &it.txn_records[..]));
-    let torn_transactions = TornTransaction::find(traces, &reconciliation);
-    reconciliation
-        .set_partly_applied(&torn_transactions.iter().flat_map(TornTransaction::slots).collect());
+    let traces =
+        reconciler.slot_inventories.iter().map(|(&group, it)| (group, &it.txn_records[..]));
+    let partly_applied_txns = PartlyAppliedTransaction::find(traces, &reconciliation);
+    let partly_applied_slots = partly_applied_txns.iter().flat_map(PartlyAppliedTransaction::slots);
+    reconciliation.mark_partly_applied_slots(&partly_applied_slots.collect());
     let order = Order::Reconcile {
         epoch: epoch + 1,
         map: &encode_map(newest),
         lost_groups,
-        suspect_slots: to_slot_runs(&reconciliation.losses.maybe_stale),
+        suspect_slots: to_slot_runs(&reconciliation.losses.maybe_stale_slots),
         emptied_slots: to_slot_runs(&reconciliation.losses.emptied_slots),
-        torn_slots: to_slot_runs(&reconciliation.losses.partly_applied),
+        torn_slots: to_slot_runs(&reconciliation.losses.partly_applied_slots),
     };
     if let Ok((_, index)) = host.propose_control(now, i, &order) {
-        let outcome = ReconcileOutcome { epoch, reconciliation, torn_transactions };
+        let outcome =
+            ReconcileOutcome { epoch, slot_reconciliation: reconciliation, partly_applied_txns };
         reconciler.stage = ReconcileStage::Proposed(index, outcome);
     }
 }

@@ -1,84 +1,89 @@
-//! What the leader of group 0 does: it proposes requests, answers them, and announces each new map.
+//! The shard master's leader: proposes shard map changes, answers their requesters, and announces each new map.
 
 use sunstar_base::{Term, Time};
 use sunstar_placement::{Command, META};
 use sunstar_wire::movement::{Message, Order};
 use sunstar_wire::peer::PeerBody;
 
-use super::MasterService;
+use super::ShardMasterService;
 use super::leader::ProposedRequest;
-use super::map::resend_progress;
+use super::map::resend_migration_progress;
 use super::views::slot_changes;
-use crate::admin::{AdminRequests, Caller, LeaderRequest, RequestKind};
-use crate::convert::map::{decode_command, encode_command_by, encode_map};
+use crate::admin::{AdminCaller, AdminRequestToLeader, AdminRequests, RequestKind};
+use crate::convert::map::{decode_command, encode_command_with_author, encode_map};
 use crate::host::Host;
-use crate::messages::admin::{GroupError, refusal};
-use crate::messages::master::{GroupProgress, MasterRequest, PlacementView, refused_by_master};
+use crate::messages::admin::{GroupError, new_refusal};
+use crate::messages::master::{
+    GroupProgress, MasterRequest, PlacementView, convert_master_refusal,
+};
 use crate::movement::SlotMover;
 use crate::movement::paths::{MessageOrigin, Route};
 use crate::state::clients::proposed::PendingProposal;
 use crate::state::master::MasterDecision;
-use crate::users::state::UserReplicator;
+use crate::users::state::AclUserReplicator;
 
-impl MasterService {
+impl ShardMasterService {
     /// Handles a request to the shard master, or forwards it to the leader of group 0.
     pub(crate) fn handle_request(
         &mut self,
         host: &mut Host,
         admin: &mut AdminRequests,
-        users: &mut UserReplicator,
+        users: &mut AclUserReplicator,
         now: Time,
-        caller: Caller,
+        caller: AdminCaller,
         request: MasterRequest,
     ) {
         let leader = host.index_of(META).filter(|&i| host.replicas[i].is_trusted_leader());
         let is_older = !host.core.cluster_version().rules().forwards_to_shard_master();
         let is_read_only =
             matches!(&request, MasterRequest::Govern { operation, .. } if operation.is_query());
-        let kind = RequestKind::Placement;
-        let leader_request = |ticket| LeaderRequest { ticket, group: META, kind, is_read_only };
+        let kind = RequestKind::ShardMaster;
+        let leader_request =
+            |ticket| AdminRequestToLeader { ticket, group: META, kind, is_read_only };
         self.sends_reports |=
-            matches!((caller, &request), (Caller::Local(_), MasterRequest::State { .. }));
+            matches!((caller, &request), (AdminCaller::Local(_), MasterRequest::State { .. }));
         let result = match (leader, caller, request) {
             (Some(i), _, MasterRequest::Govern { author, operation }) => {
                 self.submit_request(host, now, i, ProposedRequest { caller, operation }, author)
             }
-            (None, Caller::Local(ticket), MasterRequest::Govern { operation, .. }) if is_older => {
+            (None, AdminCaller::Local(ticket), MasterRequest::Govern { operation, .. })
+                if is_older =>
+            {
                 admin.ask_leader(host, leader_request(ticket), &operation)
             }
-            (_, Caller::Local(_), _) if is_older => {
+            (_, AdminCaller::Local(_), _) if is_older => {
                 let message = "this needs version 3 of the cluster: run the newest program on every node, without \
                     --cluster-version-max";
-                Err(refusal(GroupError::NotReady, message))
+                Err(new_refusal(GroupError::NotReady, message))
             }
             (Some(i), _, MasterRequest::SetUsers(table)) => {
                 users.propose(host, now, i, caller, &table)
             }
             (Some(_), _, MasterRequest::Attribute { group, author, is_withdrawn }) => {
-                self.leader.record_author(now, group, author, is_withdrawn);
+                self.leader.record_change_author(now, group, author, is_withdrawn);
                 let view = PlacementView::default();
-                return admin.answer_placement(&mut host.core, caller, Ok(view));
+                return admin.answer_placement_request(&mut host.core, caller, Ok(view));
             }
             (Some(i), _, MasterRequest::Report { node, load }) => {
                 let forecast = self.handle_load_report(host, now, i, node, load).map(Box::new);
                 let view = PlacementView { forecast, ..PlacementView::default() };
-                return admin.answer_placement(&mut host.core, caller, Ok(view));
+                return admin.answer_placement_request(&mut host.core, caller, Ok(view));
             }
             (Some(i), _, MasterRequest::State { node, state }) => {
                 let outlook = self.handle_state_report(host, now, i, node, *state).map(Box::new);
                 let view = PlacementView { outlook, ..PlacementView::default() };
-                return admin.answer_placement(&mut host.core, caller, Ok(view));
+                return admin.answer_placement_request(&mut host.core, caller, Ok(view));
             }
-            (None, Caller::Local(ticket), request) => {
+            (None, AdminCaller::Local(ticket), request) => {
                 admin.ask_leader(host, leader_request(ticket), &request)
             }
-            (None, Caller::Node(..), _) => {
+            (None, AdminCaller::OtherNode(..), _) => {
                 let message = format!("{} does not lead the meta group", host.core.config.node);
-                Err(refusal(GroupError::NoLeader, message))
+                Err(new_refusal(GroupError::NoLeader, message))
             }
         };
         if let Err(refusal) = result {
-            admin.answer_placement(&mut host.core, caller, Err(refusal));
+            admin.answer_placement_request(&mut host.core, caller, Err(refusal));
         }
     }
 
@@ -94,7 +99,7 @@ impl MasterService {
         message: &Message<'_>,
     ) {
         let replica = &host.replicas[i];
-        if replica.is_quarantined() || replica.is_fenced_by_recovery(&host.core) {
+        if replica.is_quarantined() || replica.awaits_slots_after_recovery(&host.core) {
             return;
         }
         match *message {
@@ -104,31 +109,31 @@ impl MasterService {
                     return;
                 };
                 let transition = Message::Transition { epoch, gained_slots, lost_slots };
-                let route = origin.map_or(Route::LastKnown, |origin| Route::Via(origin.node));
+                let route = origin.map_or(Route::LastKnown, |origin| Route::ViaNode(origin.node));
                 movement.send_message(host, now, META, group, route, &transition);
             }
             Message::Progress { group, epoch, members_epoch, incoming, outgoing }
                 if self.leader.term.is_some() =>
             {
-                let progress =
-                    GroupProgress { epoch, members_epoch, arriving: incoming, leaving: outgoing };
-                let known = self.leader.progress.entry(group).or_insert(progress);
+                let (arriving, leaving) = (incoming, outgoing);
+                let progress = GroupProgress { epoch, members_epoch, arriving, leaving };
+                let known = self.leader.group_progress.entry(group).or_insert(progress);
                 // Progress reports may arrive out of order, so an older one must not replace a newer one.
                 if progress.is_later_than(known) {
                     *known = progress;
                 }
                 // A version upgrade may have been waiting only for this group's report.
-                host.touch(i);
+                host.schedule_replica(i);
             }
             Message::Inventory(ref answer) => self.handle_inventory(host, movement, now, i, answer),
-            // Group leaders may only submit `SetMembers` and `SetLeader`.
+            // A group's leader reports a manual change. Accept only changes of the group's members or leader.
             Message::DoneByHand { command }
                 if let Ok(ref command) = decode_command(command)
                     && let Command::SetMembers { group, .. } | Command::SetLeader { group, .. } =
                         *command =>
             {
-                let command = &encode_command_by(command, self.leader.author_of(now, group));
-                let order = Order::Govern { command };
+                let author = self.leader.last_change_author(now, group);
+                let order = Order::Govern { command: &encode_command_with_author(command, author) };
                 if let Err(refused) = host.propose_control(now, i, &order) {
                     tracing::debug!(refused.message, "the map does not take note now");
                 }
@@ -139,7 +144,7 @@ impl MasterService {
 
     /// Resends the map to the nodes that have not confirmed it, if that is due.
     pub(crate) fn resend_map(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time) {
-        if self.leader.resend_at.is_some_and(|at| at <= now)
+        if self.leader.resend_map_at.is_some_and(|at| at <= now)
             && let Some(i) = host.index_of(META)
         {
             self.distribute_map(host, movement, now, i);
@@ -158,8 +163,9 @@ impl MasterService {
             return;
         }
         let map = encode_map(&self.bootstrap_map(&host.core));
-        // A cluster capped at an older version gets no initial policy. Like any upgraded cluster, it must opt in.
-        let has_policy = host.core.peers.versions.newest.rules().has_policy();
+        // Leave automatic rebalancing unset if the cluster version is capped too low for it. The operator must then
+        // enable it after upgrading, as in any other upgraded cluster.
+        let has_policy = host.core.peers.cluster_versions.newest.rules().has_policy();
         let auto_rebalance = self.auto_balance_at_bootstrap.filter(|_| has_policy);
         if host.propose_control(now, i, &Order::FoundMaster { map: &map, auto_rebalance }).is_ok() {
             self.leader.bootstrap_term = Some(term);
@@ -167,12 +173,12 @@ impl MasterService {
     }
 
     /// After group 0 applied entries: answers requests, and sends the map to nodes that have an older one.
-    pub(crate) fn after_apply(
+    pub(crate) fn on_entries_applied(
         &mut self,
         host: &mut Host,
         movement: &mut SlotMover,
         admin: &mut AdminRequests,
-        users: &mut UserReplicator,
+        users: &mut AclUserReplicator,
         now: Time,
         i: usize,
     ) {
@@ -183,25 +189,24 @@ impl MasterService {
         let decisions = std::mem::take(&mut replica.shard_master.applied_results);
         let leads = replica.is_trusted_leader().then(|| replica.raft.term());
         if self.leader.update_term(leads) {
-            resend_progress(host, movement);
+            resend_migration_progress(host, movement);
         }
-        self.answer_applied(host, admin, now, i, &decisions);
+        self.answer_applied_requests(host, admin, now, i, &decisions);
         self.update_reconciliation(host, now, i, &decisions);
-        users.after_apply(host, admin, now, i, &decisions);
+        users.on_entries_applied(host, admin, now, i, &decisions);
         let replica = &host.replicas[i];
         if let Some(master) = replica.shard_master.master.as_deref() {
-            self.leader.watch_idle_groups(&host.core, now, master.latest());
-            if users.is_propagating()
-                && replica.machine.rules().confirms_users_without_idle_groups()
-            {
-                users.set_exempt_groups(self.leader.empty_groups(master.latest()));
+            self.leader.schedule_idle_group_check(&host.core, now, master.latest());
+            let rules = replica.machine.rules();
+            if users.is_propagating() && rules.confirms_users_without_idle_groups() {
+                users.set_groups_without_slots(self.leader.empty_groups(master.latest()));
             }
         }
         self.distribute_map(host, movement, now, i);
     }
 
     /// Answers the admin requests whose log entries were applied, or overwritten by another leader.
-    fn answer_applied(
+    fn answer_applied_requests(
         &mut self,
         host: &mut Host,
         admin: &mut AdminRequests,
@@ -221,19 +226,19 @@ impl MasterService {
                     let plan_status = || self.leader.plan_status(host, now, wall, i);
                     self.leader.placement_answer(master, &operation, plan_status)
                 }
-                (Some(Err(refused)), _) => Err(refused_by_master(refused)),
+                (Some(Err(refused)), _) => Err(convert_master_refusal(refused)),
                 _ => {
                     let message = "another node took over; nothing was done here";
-                    Err(refusal(GroupError::NoLeader, message))
+                    Err(new_refusal(GroupError::NoLeader, message))
                 }
             };
-            admin.answer_placement(&mut host.core, caller, answer);
+            admin.answer_placement_request(&mut host.core, caller, answer);
         }
     }
 
     /// Passes the newest map to this node and, on the leader, to all nodes that are up.
     fn distribute_map(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time, i: usize) {
-        self.leader.resend_at = None;
+        self.leader.resend_map_at = None;
         let replica = &host.replicas[i];
         let master = replica.shard_master.master.as_ref();
         let Some(master) = master.filter(|_| !replica.is_quarantined()) else { return };

@@ -18,9 +18,9 @@ use sunstar_base::{GroupId, Micros, NodeId, Time};
 use sunstar_placement::{GroupInfo, META, Master, ShardMap};
 use sunstar_wire::movement::Order;
 
-use super::MasterService;
+use super::ShardMasterService;
 use super::arranging::may_propose;
-use super::checks::{known_incarnations, may_be_member};
+use super::checks::{known_incarnations, may_be_group_member};
 use super::leader::MasterLeader;
 use super::reconciler::SlotReconciler;
 use crate::convert::map::encode_command;
@@ -30,17 +30,18 @@ use crate::host::Host;
 /// How often idle groups are checked while one of them seems to lack a majority.
 const IDLE_GROUP_CHECK_INTERVAL: Micros = Micros::from_millis(200);
 
-/// The delay before retrying a group replacement that was blocked by unapplied entries in group 0's log.
-const REPLACE_RETRY_DELAY: Micros = Micros::from_millis(20);
+/// How soon to retry replacing a group that lost its majority, if the shard master had unapplied log entries.
+const GROUP_REPLACE_RETRY_DELAY: Micros = Micros::from_millis(20);
 
-/// How long an idle group must seem to lack a majority to count as stranded: with a node down, and with all up.
-const STRANDED_TIMEOUT: Micros = Micros::from_secs(3);
-const STRANDED_TIMEOUT_ALL_UP: Micros = Micros::from_secs(30);
+/// How long a group without slots must seem to lack a majority before it counts as lost (stranded). The first timeout
+/// applies while a node is down, the second while all nodes are up.
+const IDLE_GROUP_NO_QUORUM_TIMEOUT: Micros = Micros::from_secs(3);
+const NO_QUORUM_TIMEOUT_IF_ALL_UP: Micros = Micros::from_secs(30);
 
-/// The maximum number of groups replaced at once. Each needs an epoch, and all are planned in one event-loop turn.
-const REPLACED_GROUPS_MAX: usize = 16;
+/// The most groups replaced at once. Each takes its own shard map change, and one event-loop turn plans them all.
+const GROUPS_REPLACED_AT_ONCE_MAX: usize = 16;
 
-impl MasterService {
+impl ShardMasterService {
     /// If a check is due, finds the idle groups that have lost their majority, and proposes their replacement.
     pub(crate) fn check_idle_groups(&mut self, host: &mut Host, now: Time) {
         let leader = &mut self.leader;
@@ -58,7 +59,7 @@ impl MasterService {
             return;
         }
         if !may_propose(host, i) {
-            leader.idle_group_check_at = Some(now + REPLACE_RETRY_DELAY);
+            leader.idle_group_check_at = Some(now + GROUP_REPLACE_RETRY_DELAY);
             return;
         }
         let mut up = known_incarnations(master.latest(), core);
@@ -76,11 +77,11 @@ impl MasterService {
 }
 
 impl MasterLeader {
-    /// Schedules a check of idle groups for lost quorums, unless all nodes are up and all groups match `map`.
-    pub(super) fn watch_idle_groups(&mut self, core: &Core, now: Time, map: &ShardMap) {
+    /// If a node is down or a group differs from `map`, schedules a check for slotless groups without a majority.
+    pub(super) fn schedule_idle_group_check(&mut self, core: &Core, now: Time, map: &ShardMap) {
         if self.term.is_some()
             && self.idle_group_check_at.is_none()
-            && (down_nodes(core, map).next().is_some() || !self.has_converged(map))
+            && (down_nodes(core, map).next().is_some() || !self.all_groups_match_map(map))
         {
             self.idle_group_check_at = Some(now + IDLE_GROUP_CHECK_INTERVAL);
         }
@@ -92,17 +93,18 @@ impl MasterLeader {
         let mut suspects = BTreeMap::new();
         for info in map.groups.iter().filter(|it| owners.binary_search(&it.id).is_err()) {
             let since = self.quorumless_since.get(&info.id).copied().unwrap_or(now);
-            let is_silent = self.progress.get(&info.id).is_none_or(|at| at.epoch < map.epoch);
+            let is_silent = self.group_progress.get(&info.id).is_none_or(|at| at.epoch < map.epoch);
             if lacks_majority(core, map, info) {
                 suspects.insert(info.id, since);
-            } else if is_silent && has_changed_members(info) {
-                // Restart the timeout whenever a node comes back. That node may be a member of the group, whose actual
-                // members are unknown here until a leader announces them.
+            } else if is_silent && have_members_ever_changed(info) {
+                // Restart the wait before declaring the group's majority lost whenever any node comes back up. That
+                // node may be a member: the group's current members are unknown here until its leader announces them.
                 suspects.insert(info.id, last_return.map_or(since, |at| at.max(since)));
             }
         }
         let is_any_down = down_nodes(core, map).next().is_some();
-        let timeout = if is_any_down { STRANDED_TIMEOUT } else { STRANDED_TIMEOUT_ALL_UP };
+        let timeout =
+            if is_any_down { IDLE_GROUP_NO_QUORUM_TIMEOUT } else { NO_QUORUM_TIMEOUT_IF_ALL_UP };
         let stranded = suspects.iter().filter(|it| *it.1 + timeout <= now);
         self.supervisor.quorumless_groups = stranded.map(|it| *it.0).collect();
         self.quorumless_since = suspects;
@@ -114,23 +116,24 @@ impl MasterLeader {
         let (stranded, others): (Vec<_>, Vec<_>) =
             map.groups.iter().partition(|it| self.supervisor.quorumless_groups.contains(&it.id));
         let is_settled = |it: &&GroupInfo| {
-            self.progress.get(&it.id).is_some_and(|at| at.has_finished_epoch(map.epoch))
+            self.group_progress.get(&it.id).is_some_and(|at| at.has_finished_epoch(map.epoch))
         };
-        // Wait for any reconciliation: a recovered group may have lost a slot of which an unreachable group has a copy.
-        if !others.iter().all(is_settled)
-            || self.reconciler.as_ref().is_some_and(SlotReconciler::is_waiting)
-        {
+        // Replace no group while slots are being reassigned after a quorum loss: an unreachable group may have a copy
+        // of a slot that a recovered group has lost.
+        let is_reconciling = self.reconciler.as_ref().is_some_and(SlotReconciler::is_waiting);
+        if is_reconciling || !others.iter().all(is_settled) {
             return Vec::new();
         }
         let holds_up_drain = |group: GroupId| {
             let mut lanes = map.lanes_of(group).filter_map(|lane| map.group(lane));
+            let (directory, progress) = (&core.group_directory, &self.group_progress);
             lanes.any(|info| {
-                let is_member = |&it| may_be_member(&core.directory, &self.progress, info, it);
-                map.draining.iter().any(is_member)
+                map.draining.iter().any(|&it| may_be_group_member(directory, progress, info, it))
             })
         };
-        // Replace a group that lacks a quorum at once if it blocks the admission of a new disk, or if no node is down.
-        let is_waiting_vain = self.supervisor.rejects_any_peer(core.config.node)
+        // Waiting for a lost quorum to return is pointless if no node is down, or if a node is back with a new disk and
+        // cannot be admitted until the group is replaced.
+        let is_waiting_vain = self.supervisor.rejects_any_peer_data_dir(core.config.node)
             || down_nodes(core, map).next().is_none();
         let repairs = policy.replace_after_s > 0
             && down_nodes(core, map).any(|it| !policy.away.contains(&it));
@@ -141,19 +144,20 @@ impl MasterLeader {
             holds_up_drain(*group)
                 || is_overdue && !policy.is_paused && !policy.pinned.contains(group)
         };
-        stranded.iter().map(|it| it.id).filter(is_due).take(REPLACED_GROUPS_MAX).collect()
+        stranded.iter().map(|it| it.id).filter(is_due).take(GROUPS_REPLACED_AT_ONCE_MAX).collect()
     }
 
     /// The groups that own no slots in `map`, and are known to serve none.
     pub(super) fn empty_groups(&self, map: &ShardMap) -> BTreeSet<GroupId> {
         let owners = map.owning_groups();
         let have_all = owners.iter().all(|group| {
-            self.progress.get(group).is_some_and(|at| at.epoch >= map.epoch && at.arriving == 0)
+            let progress = self.group_progress.get(group);
+            progress.is_some_and(|at| at.epoch >= map.epoch && at.arriving == 0)
         });
         let has_given_all = |group: GroupId| {
             let last = map.handovers().rfind(|it| it.ranges.iter().any(|run| run.2 == group));
             let epoch = last.or_else(|| map.handovers().next()).map_or(0, |it| it.epoch);
-            self.progress.get(&group).is_some_and(|at| at.has_finished_epoch(epoch))
+            self.group_progress.get(&group).is_some_and(|at| at.has_finished_epoch(epoch))
         };
         let idle = map.groups.iter().map(|it| it.id).filter(|it| owners.binary_search(it).is_err());
         idle.filter(|&group| have_all || has_given_all(group)).collect()
@@ -172,15 +176,13 @@ fn lacks_majority(core: &Core, map: &ShardMap, info: &GroupInfo) -> bool {
         let up = voters.iter().filter(|&&node| core.is_reachable(node)).count();
         !voters.is_empty() && 2 * up <= voters.len()
     };
-    let known = map.lanes_of(info.id).filter_map(|lane| core.directory.find(lane));
-    let mut announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
-    lacks_quorum(&info.members)
-        || announced.any(|it| {
-            lacks_quorum(&it.voters) || lacks_quorum(&it.outgoing) || lacks_quorum(&it.voters_next)
-        })
+    let known = map.lanes_of(info.id).filter_map(|lane| core.group_directory.find(lane));
+    let announced = known.filter(|it| it.has_had_leader()).map(|it| &it.configuration);
+    let mut voter_sets = announced.flat_map(|it| [&it.voters, &it.outgoing, &it.voters_next]);
+    lacks_quorum(&info.members) || voter_sets.any(|voters| lacks_quorum(voters))
 }
 
-fn has_changed_members(info: &GroupInfo) -> bool {
+fn have_members_ever_changed(info: &GroupInfo) -> bool {
     info.members_epoch > info.born || info.members != info.founders
 }
 

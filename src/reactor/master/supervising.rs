@@ -1,18 +1,20 @@
 //! Passes the nodes' status reports to the supervisor, and proposes its repair and balancing steps.
 
 use sunstar_base::{NodeId, Time, WallTime};
-use sunstar_placement::{Command, META, NodeState, PlanStatus, PolicyChange, Step, Supervisor};
+use sunstar_placement::{
+    Command, META, NodeState, PlacementStep, PlanStatus, PolicyChange, Supervisor,
+};
 
-use super::MasterService;
+use super::ShardMasterService;
 use super::arranging::try_propose_command;
 use super::checks::known_incarnations;
 use super::leader::{MasterLeader, build_supervisor_view};
 use crate::host::Host;
 
-impl MasterService {
-    /// Records at startup that this node will send status reports, and whether a cluster that it bootstraps rebalances.
+impl ShardMasterService {
+    /// Records at startup that this node will send status reports. `balances`: a cluster that it creates auto-balances.
     ///
-    /// Otherwise changes of the map would pass unchecked until the first report.
+    /// Without this notice, shard map changes would skip their safety checks until the first report arrives.
     pub(crate) fn enable_supervision(&mut self, balances: bool) {
         (self.sends_reports, self.auto_balance_at_bootstrap) = (true, Some(balances));
     }
@@ -31,12 +33,12 @@ impl MasterService {
             replica.machine.rules().has_policy() && replica.shard_master.initial_policy.is_none();
         let master = replica.shard_master.master.as_deref().filter(|_| is_ready)?;
         self.leader.supervisor.record_report(now, master.latest(), node, state);
-        self.supervise(host, now);
+        self.plan_repair_or_rebalance(host, now);
         Some(self.leader.supervisor.respond(node, host.core.config.node))
     }
 
     /// Runs the supervisor's review of node status reports if due, and proposes its repair or balancing step.
-    pub(crate) fn supervise(&mut self, host: &mut Host, now: Time) {
+    pub(crate) fn plan_repair_or_rebalance(&mut self, host: &mut Host, now: Time) {
         if self.leader.supervisor.replan_due_at().is_none_or(|at| now < at) {
             return;
         }
@@ -49,12 +51,12 @@ impl MasterService {
         };
         let (wall, replica) = (host.replicas[i].log_time(&host.core, now), &host.replicas[i]);
         let master = replica.shard_master.master.as_deref().expect("checked above");
-        let settled = &self.leader.converged_groups(master.latest());
+        let settled = &self.leader.groups_matching_map(master.latest());
         let view = build_supervisor_view(host, i, master, settled);
         let Some(mut command) = self.leader.supervisor.replan(now, wall, view) else { return };
-        command.set_incarnations(&known_incarnations(master.latest(), &host.core));
+        command.set_node_incarnations(&known_incarnations(master.latest(), &host.core));
         if try_propose_command(host, now, i, &command)
-            && let Command::Take(Step { reason: why, .. }) = command.base()
+            && let Command::Take(PlacementStep { reason: why, .. }) = command.without_amendment()
         {
             tracing::info!(why, "the cluster takes a step");
         }
@@ -73,12 +75,12 @@ impl MasterLeader {
         let replica = &host.replicas[i];
         let has_policy = replica.machine.rules().has_policy();
         let master = replica.shard_master.master.as_deref().filter(|_| has_policy)?;
-        let settled = &self.converged_groups(master.latest());
+        let settled = &self.groups_matching_map(master.latest());
         Some(self.supervisor.status(now, wall, build_supervisor_view(host, i, master, settled)))
     }
 }
 
-/// Proposes the policy requested at bootstrap, as soon as the cluster's version allows it.
+/// Proposes a new cluster's initial repair and balancing settings, once its cluster version supports them.
 pub(crate) fn supervise_new_cluster(host: &mut Host, now: Time) {
     if let Some(i) = host.index_of(META)
         && let Some(settings) = host.replicas[i].shard_master.initial_policy.clone()

@@ -22,17 +22,17 @@ use sunstar_txn::traces::{self, Trace};
 
 /// A transaction across groups that may have been applied in part.
 #[derive(Clone, Debug)]
-pub(super) struct TornTransaction {
+pub(super) struct PartlyAppliedTransaction {
     transaction: Transaction,
-    /// The transaction's slots other than its primary slot, if a record of its two-phase commit decision was found.
+    /// The other participating slots, as listed in the deciding slot's commit record; `None` if none was found.
     decided_slots: Option<BTreeSet<Slot>>,
-    /// The ranges of prepared slots, each with a description of its pending writes.
+    /// The slot ranges in which the transaction is prepared, each with a description of the writes not yet applied.
     prepared_writes: Vec<(RangeInclusive<Slot>, String)>,
     /// The slots that may lack the transaction's writes.
-    suspect_slots: BTreeSet<Slot>,
+    maybe_stale_slots: BTreeSet<Slot>,
 }
 
-impl TornTransaction {
+impl PartlyAppliedTransaction {
     /// Finds the transactions that may be partly applied, from the transaction records (`traces`) of each group.
     pub(super) fn find<'a>(
         traces: impl Iterator<Item = (GroupId, &'a [u8])>,
@@ -47,21 +47,20 @@ impl TornTransaction {
                 known.add_record(trace, is_kept);
             }
         }
-        let lost = lost_slots(&reconciliation.losses);
-        let judged =
-            all.into_values().map(|it| Self { suspect_slots: it.find_suspect_slots(&lost), ..it });
-        judged.filter(|it| !it.suspect_slots.is_empty()).collect()
+        let lost = stale_or_emptied_slots(&reconciliation.losses);
+        let judge = |it: Self| Self { maybe_stale_slots: it.find_maybe_stale_slots(&lost), ..it };
+        all.into_values().map(judge).filter(|it| !it.maybe_stale_slots.is_empty()).collect()
     }
 
     /// All slots that the transaction is known to have.
     pub(super) fn slots(&self) -> BTreeSet<Slot> {
         let decided = self.decided_slots.iter().flatten().copied();
-        decided.chain(self.prepared_slots()).chain([self.transaction.home]).collect()
+        decided.chain(self.slots_with_prepared_writes()).chain([self.transaction.home]).collect()
     }
 
     const fn new(transaction: Transaction) -> Self {
-        let suspect_slots = BTreeSet::new();
-        Self { transaction, decided_slots: None, prepared_writes: Vec::new(), suspect_slots }
+        let maybe_stale_slots = BTreeSet::new();
+        Self { transaction, decided_slots: None, prepared_writes: Vec::new(), maybe_stale_slots }
     }
 
     fn add_record(&mut self, trace: Trace, is_kept: impl Fn(Slot) -> bool) {
@@ -70,8 +69,8 @@ impl TornTransaction {
             Trace::Hold { first, last, writes } if is_kept(first) => {
                 self.prepared_writes.push((first..=last, writes));
             }
-            // The commit decision of a transaction over slot ranges records only each range's first slot, so assume all
-            // slots.
+            // A whole-keyspace transaction's commit record lists only the first slot of each range, so assume it wrote
+            // all slots.
             Trace::Decision(_) if is_kept(primary) && self.transaction.is_wide() => {
                 self.decided_slots = Some(Slot::all().filter(|&slot| slot != primary).collect());
             }
@@ -82,14 +81,15 @@ impl TornTransaction {
         }
     }
 
-    fn prepared_slots(&self) -> BTreeSet<Slot> {
+    fn slots_with_prepared_writes(&self) -> BTreeSet<Slot> {
         let runs = self.prepared_writes.iter().map(|(run, _)| run);
         let numbers = runs.flat_map(|run| run.start().number()..=run.end().number());
         numbers.filter_map(Slot::new).collect()
     }
 
-    fn find_suspect_slots(&self, lost: &SlotSet) -> BTreeSet<Slot> {
-        let (held, is_home_lost) = (self.prepared_slots(), lost.contains(self.transaction.home));
+    fn find_maybe_stale_slots(&self, lost: &SlotSet) -> BTreeSet<Slot> {
+        let (held, is_home_lost) =
+            (self.slots_with_prepared_writes(), lost.contains(self.transaction.home));
         let is_suspect = |slot: &Slot| lost.contains(*slot) || is_home_lost && !held.contains(slot);
         match &self.decided_slots {
             Some(slots) => slots.iter().copied().filter(is_suspect).collect(),
@@ -99,11 +99,11 @@ impl TornTransaction {
     }
 }
 
-impl fmt::Display for TornTransaction {
+impl fmt::Display for PartlyAppliedTransaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text =
             |slots: &BTreeSet<Slot>| slots_text(slots.iter().map(|it| (it.number(), it.number())));
-        let (all, suspect) = (text(&self.slots()), text(&self.suspect_slots));
+        let (all, suspect) = (text(&self.slots()), text(&self.maybe_stale_slots));
         write!(f, "a transaction across groups may be left in part: ")?;
         if self.decided_slots.is_some() {
             write!(f, "it has committed in slots {all}, but slots {suspect} may lack its writes")?;
@@ -125,8 +125,8 @@ impl fmt::Display for TornTransaction {
     }
 }
 
-fn lost_slots(losses: &LostSlots) -> SlotSet {
-    let runs = losses.maybe_stale.iter().chain(&losses.emptied_slots);
+fn stale_or_emptied_slots(losses: &LostSlots) -> SlotSet {
+    let runs = losses.maybe_stale_slots.iter().chain(&losses.emptied_slots);
     runs.flat_map(|&(first, last, _)| first..=last).filter_map(Slot::new).collect()
 }
 
@@ -135,36 +135,39 @@ mod tests {
     use super::*;
     use crate::state::fixtures::slot;
 
-    fn prepare_trace(number: u16) -> Trace {
+    fn txn_prepared_in_slot(number: u16) -> Trace {
         Trace::Hold { first: slot(number), last: slot(number), writes: String::new() }
     }
 
-    /// Returns the slots that may lack the writes of a transaction with primary slot 0. Group 1 keeps all slots.
-    fn suspect_slots(since: u64, group: u32, traces: &[Trace], lost: u16) -> Vec<u16> {
+    /// Returns the slots that may have missed the writes of a transaction decided in slot 0, if slot `lost` lost its
+    /// data. All slots belong to group 1.
+    fn slots_maybe_missing_writes(since: u64, group: u32, traces: &[Trace], lost: u16) -> Vec<u16> {
         let transaction =
             Transaction { since, nonce: 2, home: slot(0), fence: 0, lease_ms: 4, joins: 0 };
         let bytes = traces::encode(traces.iter().map(|it| (transaction, it.clone())));
         let losses =
             LostSlots { emptied_slots: vec![(lost, lost, GroupId(1))], ..LostSlots::default() };
         let outcome = SlotReconciliation { owners: vec![(0, 16_383, GroupId(1))], losses };
-        let torn = TornTransaction::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
-        torn.iter().flat_map(|it| &it.suspect_slots).map(|it| it.number()).collect()
+        let torn =
+            PartlyAppliedTransaction::find([(GroupId(group), &bytes[..])].into_iter(), &outcome);
+        torn.iter().flat_map(|it| &it.maybe_stale_slots).map(|it| it.number()).collect()
     }
 
     #[test]
     fn only_slots_affected_by_a_lost_slot_are_suspect() {
-        let decided = [Trace::Decision(vec![slot(1), slot(2)]), prepare_trace(1)];
-        let undecided = [prepare_trace(1), prepare_trace(2)];
+        let decided = [Trace::Decision(vec![slot(1), slot(2)]), txn_prepared_in_slot(1)];
+        let undecided = [txn_prepared_in_slot(1), txn_prepared_in_slot(2)];
         for (lost, if_decided, if_undecided) in [
             (0, vec![2], vec![1, 2]),
             (1, vec![1], vec![1, 2]),
             (2, vec![2], vec![1, 2]),
             (3, vec![], vec![]),
         ] {
-            assert_eq!(suspect_slots(1, 1, &decided, lost), if_decided, "{lost}");
-            assert_eq!(suspect_slots(1, 1, &undecided, lost), if_undecided, "{lost}");
-            assert!(suspect_slots(1, 2, &decided, lost).is_empty(), "that copy is not kept");
+            assert_eq!(slots_maybe_missing_writes(1, 1, &decided, lost), if_decided, "{lost}");
+            assert_eq!(slots_maybe_missing_writes(1, 1, &undecided, lost), if_undecided, "{lost}");
+            let in_other_group = slots_maybe_missing_writes(1, 2, &decided, lost);
+            assert!(in_other_group.is_empty(), "that copy is not kept");
         }
-        assert_eq!(suspect_slots(0, 1, &decided, 3), [3], "it has all slots");
+        assert_eq!(slots_maybe_missing_writes(0, 1, &decided, 3), [3], "it has all slots");
     }
 }

@@ -22,7 +22,7 @@ use sunstar_placement::{FIRST_EPOCH, META, ShardMap};
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::PeerVersions;
 
-use super::MasterService;
+use super::ShardMasterService;
 use super::map::resend_map_epoch;
 use crate::core::Core;
 use crate::effects::CoreMessage;
@@ -32,28 +32,28 @@ use crate::replica::Replica;
 /// The time within which the newest common version normally takes effect after the last node has come up.
 const UPGRADE_TIME_MAX: Micros = Micros::from_secs(2);
 
-impl MasterService {
-    /// Schedules `raise_versions` for a replica that needs an upgrade, or whose version is new to this core.
+impl ShardMasterService {
+    /// Schedules `propose_version_upgrades` if a replica's cluster version can be raised, or is higher than this core knew of.
     pub(crate) fn schedule_upgrade(&mut self, host: &Host, i: usize) {
-        let version = host.replicas[i].machine.version();
-        let PeerVersions { newest, in_force } = host.core.peers.versions;
+        let version = host.replicas[i].machine.cluster_version();
+        let PeerVersions { newest, in_force } = host.core.peers.cluster_versions;
         if version > in_force || version < newest && self.next_upgrade(host, i).is_some() {
             self.pending_upgrades.insert(i);
         }
     }
 
     /// Proposes a cluster version upgrade in each group led here that needs one.
-    pub(crate) fn raise_versions(&mut self, host: &mut Host, now: Time) {
+    pub(crate) fn propose_version_upgrades(&mut self, host: &mut Host, now: Time) {
         if self.pending_upgrades.is_empty() {
             return;
         }
         for i in std::mem::take(&mut self.pending_upgrades) {
-            set_version_in_force(host, host.replicas[i].machine.version(), true);
+            set_version_in_force(host, host.replicas[i].machine.cluster_version(), true);
             if let Some(order) = self.next_upgrade(host, i) {
                 let proposed = host.propose_control(now, i, &order).ok().map(|(_, index)| index);
                 // If the proposal is rejected, retry after the next entry is applied.
                 let next = host.replicas[i].last_applied_in_log().0.next();
-                host.replicas[i].upgrade_index.0 = proposed.unwrap_or(next);
+                host.replicas[i].upgrade_proposal_index.0 = proposed.unwrap_or(next);
             }
         }
     }
@@ -65,37 +65,39 @@ impl MasterService {
         let decides =
             replica.is_trusted_leader() && replica.is_hosted() && replica.has_applied_own_term();
         // Secondary lanes have no state machine, so they have no version to upgrade.
-        if !decides || replica.group.lane() > 0 || replica.upgrade_index.0 > applied {
+        if !decides || replica.group.lane() > 0 || replica.upgrade_proposal_index.0 > applied {
             return None;
         }
         if replica.group == META {
             return self.next_cluster_upgrade(host, i);
         }
-        // A group of the initial map must create its slots before it upgrades, because only version 1 can create them.
+        // The cluster's initial groups create their empty slots, which only cluster version 1 can do, so they must do
+        // that before upgrading. Groups added later need not wait.
         let joined = || host.core.map.group(replica.group).is_some_and(|it| it.born > FIRST_EPOCH);
         let version = host.core.target_cluster_version();
-        let may_upgrade =
-            replica.slots.has_adopted_map() || joined() || replica.must_repeat_recovery(version);
-        let wanted = version > replica.machine.version() && may_upgrade;
+        let may_upgrade = replica.slots.has_adopted_map()
+            || joined()
+            || replica.must_relog_quorum_recovery(version);
+        let wanted = version > replica.machine.cluster_version() && may_upgrade;
         wanted.then_some(Order::Raise { epoch: 0, version })
     }
 
-    /// Returns the command that upgrades to the highest cluster version that all nodes support, if not active yet. It
-    /// waits until all slots are created, because afterwards the shard master may forget the first shard map.
+    /// Returns the command that upgrades to the highest cluster version that all nodes support, if one is due. Groups
+    /// must first have created all slots from the initial shard map, which an upgraded shard master may forget.
     fn next_cluster_upgrade(&self, host: &Host, i: usize) -> Option<Order<'static>> {
         let map = host.replicas[i].shard_master.master.as_ref()?.latest();
-        // After `recover-quorum` this log may lack a version that is in force, and lost nodes never report theirs.
-        if host.core.target_cluster_version() > host.replicas[i].machine.version() {
-            return Some(Order::Raise {
-                epoch: map.epoch,
-                version: host.core.target_cluster_version(),
-            });
+        let current = host.replicas[i].machine.cluster_version();
+        let target = host.core.target_cluster_version();
+        // `recover-quorum` may have lost the log entry of an upgrade that already took effect. Log it again without
+        // waiting for all nodes to report their versions, which lost nodes never do.
+        if target > current {
+            return Some(Order::Raise { epoch: map.epoch, version: target });
         }
         let version = common_version(&host.core, map);
-        let current = host.replicas[i].machine.version();
-        // Only the first upgrade waits until all slots are created, so an unresponsive group cannot block later ones.
+        // The cluster's first version upgrade waits until every group has created its slots. Later upgrades do not
+        // wait, so that an unresponsive group cannot block them.
         let wanted = version > current
-            && (current.rules().skips_epochs() || self.leader.all_slots_created(map));
+            && (current.rules().skips_epochs() || self.leader.are_initial_slots_created(map));
         wanted.then_some(Order::Raise { epoch: map.epoch, version })
     }
 }
@@ -106,7 +108,7 @@ pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: Peer
         && let Some(i) = host.index_of(META)
     {
         // An upgrade may have been waiting only for this node's version.
-        host.touch(i);
+        host.schedule_replica(i);
     }
     set_version_in_force(host, reported.in_force, true);
 }
@@ -114,7 +116,7 @@ pub(crate) fn handle_peer_versions(host: &mut Host, from: NodeId, reported: Peer
 /// Makes this node announce no version above `newest`, so that the cluster stays at it and can be downgraded.
 pub(crate) fn cap_version(host: &mut Host, newest: ClusterVersion) {
     let newest = newest.clamp(ClusterVersion::FIRST, ClusterVersion::NEWEST);
-    if std::mem::replace(&mut host.core.peers.versions.newest, newest) < newest {
+    if std::mem::replace(&mut host.core.peers.cluster_versions.newest, newest) < newest {
         announce_versions(host);
     }
 }
@@ -134,53 +136,54 @@ pub(crate) fn expected_cluster_version(core: &Core, now: Time) -> ClusterVersion
 pub(super) fn common_version(core: &Core, map: &ShardMap) -> ClusterVersion {
     let others = map.nodes.iter().filter(|node| node.id != core.config.node);
     let known = others.map(|node| core.peers.supported_version(node.id));
-    known.fold(core.peers.versions.newest, ClusterVersion::min)
+    known.fold(core.peers.cluster_versions.newest, ClusterVersion::min)
 }
 
 /// Records that `version` is in force. If `is_new`, also notifies the other cores of this node.
-pub(crate) fn set_version_in_force(host: &mut Host, version: ClusterVersion, is_new: bool) {
-    let known = &mut host.core.peers.versions.in_force;
-    if version <= *known {
+pub(crate) fn set_version_in_force(host: &mut Host, cluster_version: ClusterVersion, is_new: bool) {
+    let known = &mut host.core.peers.cluster_versions.in_force;
+    if cluster_version <= *known {
         return;
     }
-    *known = version;
+    *known = cluster_version;
     if is_new {
-        host.core.broadcast_to_cores(|| CoreMessage::VersionInForce { version });
+        host.core.broadcast_to_cores(|| CoreMessage::VersionInForce { cluster_version });
     }
     announce_versions(host);
 }
 
-/// Decides whether this core can trust its cluster version, which may be too low after startup until a log is applied
-/// or a peer reports. A core without replicas gets neither, so the first core that is sure notifies the others.
-pub(crate) fn update_version_trust(host: &mut Host) {
+/// Checks whether this core's cluster version is known to be up to date. After startup it may be too low, until the
+/// core applies a log or hears from a peer. A core without replicas does neither, so the first core to know tells the
+/// others.
+pub(crate) fn try_confirm_cluster_version(host: &mut Host) {
     if host.core.peers.is_version_confirmed {
         return;
     }
     let is_current = |it: &Replica| it.raft.leader().is_some() && it.has_applied_own_term();
-    let version = host.core.cluster_version();
-    if version.rules().has_holds()
+    let cluster_version = host.core.cluster_version();
+    if cluster_version.rules().has_holds()
         || !host.core.peers.common_version_max().rules().has_holds()
         || host.replicas.iter().any(|it| it.is_hosted() && is_current(it))
     {
         host.core.peers.is_version_confirmed = true;
-        host.core.broadcast_to_cores(|| CoreMessage::VersionConfirmed { version });
+        host.core.broadcast_to_cores(|| CoreMessage::VersionConfirmed { cluster_version });
     }
 }
 
 /// Handles another core's confirmation that `version` is the current cluster version.
 pub(crate) fn handle_version_confirmed(host: &mut Host, version: ClusterVersion) {
-    // Another core's confirmation covers only `version`. This core must confirm and announce a newer one itself.
+    // If this core already knows a newer cluster version than the sender, it must confirm and announce that itself.
     host.core.peers.is_version_confirmed |= version >= host.core.cluster_version();
     set_version_in_force(host, version, false);
 }
 
 /// Notifies all nodes and local replicas that this core's versions have changed. Idle groups would not notice.
 fn announce_versions(host: &mut Host) {
-    // Every peer batch carries the versions, so sending any message to each node is enough.
+    // Any message will do to announce the cluster versions, because every batch sent to a peer includes them.
     for node in host.core.peers.broadcast_targets() {
         resend_map_epoch(&mut host.core, node);
     }
     for i in 0..host.replicas.len() {
-        host.touch(i);
+        host.schedule_replica(i);
     }
 }

@@ -5,13 +5,13 @@ use sunstar_placement::{FIRST_EPOCH, GroupInfo, Master, PlanStatus, ShardMap, Sl
 use sunstar_wire::map::SlotRun;
 
 use super::leader::MasterLeader;
-use crate::messages::admin::{GroupError, refusal};
+use crate::messages::admin::{GroupError, new_refusal};
 use crate::messages::master::{
     GroupPlacement, MapHistoryEntry, NodePlacement, PlacementAnswer, PlacementOperation,
     PlacementView,
 };
 use crate::state::movement::deciding::initial_slots;
-use crate::state::movement::state::runs_of;
+use crate::state::movement::state::to_slot_ranges;
 
 impl MasterLeader {
     /// The shard master's answer to an operation that was applied.
@@ -30,12 +30,12 @@ impl MasterLeader {
             let message =
                 format!("epoch {asked} never was, or is too long ago; the newest is {newest}");
             let remedy = "`sunstar ctl epochs` lists them";
-            return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
+            return Err(new_refusal(GroupError::Refused, message).with_remedy(remedy));
         };
         let history = match operation {
             PlacementOperation::History { last } => {
-                let skipped = master.history().len().saturating_sub(*last);
-                let views = master.history().skip(skipped).map(|change| MapHistoryEntry {
+                let skipped = master.map_history().len().saturating_sub(*last);
+                let views = master.map_history().skip(skipped).map(|change| MapHistoryEntry {
                     epoch: change.epoch,
                     at_ms: change.at.0 / 1_000,
                     what: change.reason.to_string(),
@@ -54,12 +54,12 @@ impl MasterLeader {
         let written_off = self.lost_empty_groups(master.latest());
         let groups = map.groups.iter().map(|info| GroupPlacement {
             stranded: written_off.contains(&info.id) && asked == newest,
-            ..self.group_view(&map, info)
+            ..self.group_placement(&map, info)
         });
         Ok(PlacementView {
             epoch: map.epoch,
             nodes: nodes.collect(),
-            meta: self.group_view(&map, &map.meta),
+            meta: self.group_placement(&map, &map.meta),
             groups: groups.collect(),
             history,
             forecast: None,
@@ -69,7 +69,7 @@ impl MasterLeader {
         })
     }
 
-    fn group_view(&self, map: &ShardMap, info: &GroupInfo) -> GroupPlacement {
+    fn group_placement(&self, map: &ShardMap, info: &GroupInfo) -> GroupPlacement {
         let ranges = map.ranges();
         let own = ranges.iter().filter(|range| range.2 == info.id);
         let slots: Vec<(u16, u16)> = own.map(|range| (range.0, range.1)).collect();
@@ -84,7 +84,7 @@ impl MasterLeader {
             leaving: map.leaving.contains(&info.id),
             slot_count: slots.iter().map(count).sum(),
             slots,
-            progress: self.progress.get(&info.id).copied(),
+            progress: self.group_progress.get(&info.id).copied(),
             stranded: false,
         }
     }
@@ -103,5 +103,5 @@ pub(super) fn slot_changes(
     }
     let SlotTransition { gained_slots, lost_slots } =
         SlotTransition::between_maps(&master.map_at(epoch - 1)?, &after, group);
-    Some((runs_of(gained_slots), runs_of(lost_slots)))
+    Some((to_slot_ranges(gained_slots), to_slot_ranges(lost_slots)))
 }

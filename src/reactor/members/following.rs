@@ -33,7 +33,7 @@ use sunstar_wire::movement::Order;
 
 use super::MembershipChecks;
 use super::operations::{change_members, with_voters};
-use super::replacement::{mismatched_member, record_incarnations, replace_member};
+use super::replacement::{member_with_new_incarnation, record_incarnations, replace_member};
 use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::GroupError;
@@ -59,11 +59,11 @@ enum MembershipStep {
         learners: Vec<NodeId>,
     },
     /// Record in the log that the group has completed the membership change of this map epoch.
-    MarkConverged {
+    LogChangeCompleted {
         epoch: u64,
     },
     /// Ask the shard master to record the group's actual members in the map.
-    UpdateMap(Command),
+    RecordMembersInMap(Command),
     /// Ask other nodes which members the group has.
     QueryMembers,
 }
@@ -71,14 +71,14 @@ enum MembershipStep {
 impl MembersView<'_> {
     /// Returns the next step in reconciling the group's members with the map; `None` while the group must wait.
     fn next_step(&self, info: &GroupInfo) -> Option<MembershipStep> {
-        if let Some((node, incarnation)) = self.mismatched_member() {
+        if let Some((node, incarnation)) = self.member_with_new_incarnation() {
             Some(MembershipStep::AdmitIncarnation(node, incarnation))
         } else if info.id.lane() > 0 {
-            self.step_towards_base_group()
+            self.step_towards_first_lane()
         } else if self.must_follow_map() {
             self.step_towards_map(info)
         } else if self.members_differ() {
-            self.update_map(info)
+            self.record_members_in_map(info)
         } else {
             None
         }
@@ -88,34 +88,35 @@ impl MembersView<'_> {
     fn needs_reconciling(&self) -> bool {
         self.replica.is_trusted_leader()
             && (self.members_differ()
-                || self.mismatched_member().is_some()
+                || self.member_with_new_incarnation().is_some()
                 || self.replica.next_lane_to_add(&self.core.map).is_some())
     }
 
-    fn mismatched_member(&self) -> Option<(NodeId, Incarnation)> {
-        mismatched_member(self.core, self.replica.raft.configuration())
+    fn member_with_new_incarnation(&self) -> Option<(NodeId, Incarnation)> {
+        member_with_new_incarnation(self.core, self.replica.raft.configuration())
     }
 
-    /// Whether a group's members differ from the map's, or a secondary lane's from its group's.
+    /// Whether the Raft members differ from the shard map's or, for a multi-leader group's extra log, from its first's.
     fn members_differ(&self) -> bool {
         let replica = self.replica;
         let configuration = replica.raft.configuration();
         if replica.group.lane() > 0 {
-            let Some(wanted) = self.base_group_members() else { return false };
+            let Some(wanted) = self.first_lane_members() else { return false };
             let differs = configuration.voters != wanted.voters;
             return differs || configuration.learners != wanted.learners;
         }
+        let in_map = &replica.membership.members_in_shard_map;
         if replica.group == META {
             let has_more = configuration.is_staged() || !configuration.learners.is_empty();
-            return configuration.voters != replica.membership.map_members || has_more;
+            return configuration.voters != *in_map || has_more;
         }
-        let known = replica.slots.has_adopted_map() && !replica.membership.map_members.is_empty();
-        known && (configuration.voters != replica.membership.map_members || self.must_follow_map())
+        let known = replica.slots.has_adopted_map() && !in_map.is_empty();
+        known && (configuration.voters != *in_map || self.must_follow_map())
     }
 
-    /// For a secondary lane: returns the last known members of its group; `None` during a change of voters.
-    fn base_group_members(&self) -> Option<&Configuration> {
-        let known = &self.core.directory.find(self.replica.group.base())?.configuration;
+    /// For a multi-leader group's extra Raft log: returns the group's last known members; `None` while voters change.
+    fn first_lane_members(&self) -> Option<&Configuration> {
+        let known = &self.core.group_directory.find(self.replica.group.base())?.configuration;
         (!known.is_joint() && !known.voters.is_empty()).then_some(known)
     }
 
@@ -125,11 +126,11 @@ impl MembersView<'_> {
         let is_to_go = |learner: &NodeId| self.core.map.draining.contains(learner);
         // Keep learners while a membership change is pending, because some of them await promotion.
         let has_to_drop = !configuration.is_staged() && configuration.learners.iter().any(is_to_go);
-        self.map_decides_voters() || has_to_drop
+        self.are_voters_set_by_shard_map() || has_to_drop
     }
 
     /// Whether the map decides the group's voters, and not an administrator's manual change.
-    fn map_decides_voters(&self) -> bool {
+    fn are_voters_set_by_shard_map(&self) -> bool {
         let replica = self.replica;
         replica.group == META || replica.slots.members_epoch() < replica.membership.epoch
     }
@@ -142,15 +143,16 @@ impl MembersView<'_> {
         let matches_map = configuration.voters == info.members && configuration.learners.is_empty();
         let is_settled = !changes && matches_map && raft.is_configuration_committed();
         if is_settled {
-            let settle = MembershipStep::MarkConverged { epoch: info.members_epoch };
-            return self.lanes_have_members(&info.members, info.id).then_some(settle);
+            let settle = MembershipStep::LogChangeCompleted { epoch: info.members_epoch };
+            return self.all_lanes_have_members(&info.members, info.id).then_some(settle);
         }
-        let voters = if self.map_decides_voters() { &info.members } else { &configuration.voters };
-        Some(self.change_towards(voters, &[]))
+        let voters =
+            if self.are_voters_set_by_shard_map() { &info.members } else { &configuration.voters };
+        Some(self.next_membership_change(voters, &[]))
     }
 
     /// Returns the next configuration change towards `voters` and `learners`.
-    fn change_towards(&self, voters: &[NodeId], learners: &[NodeId]) -> MembershipStep {
+    fn next_membership_change(&self, voters: &[NodeId], learners: &[NodeId]) -> MembershipStep {
         let current = self.replica.raft.configuration();
         let (voters, learners) = match self.without_blocking_voters(voters) {
             Some(remaining) => {
@@ -165,14 +167,15 @@ impl MembersView<'_> {
         MembershipStep::ChangeMembers { voters, learners }
     }
 
-    /// Returns the current voters without those that are down and not `wanted`, if they may block a future voter.
+    /// Returns the voters without those that are down and not `wanted`, if these keep a new member from voting.
     ///
     /// A node whose log was once damaged does not vote, even in groups that it joins much later, until every voter has
-    /// answered it. A dead voter normally stays until its successor votes, so here it must be removed first.
+    /// answered it. A dead voter never answers, yet normally stays until its replacement votes. Removing it first
+    /// breaks this deadlock.
     fn without_blocking_voters(&self, wanted: &[NodeId]) -> Option<Vec<NodeId>> {
         let (raft, core) = (&self.replica.raft, self.core);
         let current = raft.configuration();
-        // Every new replica counts as possibly missing data while it catches up, so consider only caught-up learners.
+        // Only a learner that has caught up can be stuck. Until then, every new one is flagged as possibly lacking data.
         let needed =
             if current.voters_next == wanted { raft.configuration_index() } else { Index(1) };
         let waits = |&node: &NodeId| {
@@ -188,53 +191,52 @@ impl MembersView<'_> {
             .then_some(remaining)
     }
 
-    /// Whether all secondary lanes of `group` are known to have `members`. A change is complete only when they do.
-    fn lanes_have_members(&self, members: &[NodeId], group: GroupId) -> bool {
+    /// Whether all extra Raft logs (lanes) of `group` are known to have `members`, which completes a member change.
+    fn all_lanes_have_members(&self, members: &[NodeId], group: GroupId) -> bool {
         self.core.map.lanes_of(group).skip(1).all(|lane| {
-            let known = self.core.directory.find(lane).map(|known| &known.configuration);
+            let known = self.core.group_directory.find(lane).map(|known| &known.configuration);
             known.is_some_and(|it| it.voters == members && !it.is_joint() && it.learners.is_empty())
         })
     }
 
-    fn step_towards_base_group(&self) -> Option<MembershipStep> {
-        let wanted = self.base_group_members()?;
+    fn step_towards_first_lane(&self) -> Option<MembershipStep> {
+        let wanted = self.first_lane_members()?;
         // After a restart this core knows only the founding members or those of a snapshot, which may be long outdated.
-        let known = self.core.directory.find(self.replica.group.base())?;
+        let known = self.core.group_directory.find(self.replica.group.base())?;
         if !known.has_had_leader() || known.committed.0 < known.term {
             return Some(MembershipStep::QueryMembers);
         }
-        Some(self.change_towards(&wanted.voters, &wanted.learners))
+        Some(self.next_membership_change(&wanted.voters, &wanted.learners))
     }
 
     /// Returns the step that records a manual membership change in the map, once that change is committed.
-    fn update_map(&self, info: &GroupInfo) -> Option<MembershipStep> {
+    fn record_members_in_map(&self, info: &GroupInfo) -> Option<MembershipStep> {
         let raft = &self.replica.raft;
         let configuration = raft.configuration();
         let changes = !configuration.outgoing.is_empty() || configuration.is_staged();
         (!changes && raft.is_configuration_committed()).then(|| {
             let (group, members) = (info.id, configuration.voters.clone());
             let epoch = info.members_epoch;
-            MembershipStep::UpdateMap(Command::SetMembers { group, members, epoch })
+            MembershipStep::RecordMembersInMap(Command::SetMembers { group, members, epoch })
         })
     }
 }
 
 impl MembershipChecks {
-    pub(crate) fn schedule_comparison(&mut self, at: Time) {
-        self.next_comparison_at = Some(self.next_comparison_at.map_or(at, |known| known.min(at)));
+    pub(crate) fn schedule_map_check(&mut self, at: Time) {
+        self.next_map_check_at = Some(self.next_map_check_at.map_or(at, |known| known.min(at)));
     }
 
     /// Schedules a membership check if the replica at `i`, perhaps a new leader, has other members than the shard map.
-    pub(crate) fn watch_members(&mut self, host: &Host, now: Time, i: usize) {
-        if self.next_comparison_at.is_none() && members_view(host, i).needs_reconciling() {
-            self.schedule_comparison(now + MEMBER_CHECK_INTERVAL);
+    pub(crate) fn schedule_if_members_differ(&mut self, host: &Host, now: Time, i: usize) {
+        if self.next_map_check_at.is_none() && members_view(host, i).needs_reconciling() {
+            self.schedule_map_check(now + MEMBER_CHECK_INTERVAL);
         }
     }
 
-    /// When a comparison is due: takes the next step for each group led here whose members differ
-    /// from the map's.
+    /// Periodically moves the members of each group led here one step closer to those in the shard map.
     pub(crate) fn reconcile(&mut self, host: &mut Host, movement: &mut SlotMover, now: Time) {
-        if self.next_comparison_at.take_if(|at| *at <= now).is_none() {
+        if self.next_map_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         let map = host.core.map.clone();
@@ -243,7 +245,7 @@ impl MembershipChecks {
             if !members_view(host, i).needs_reconciling() {
                 continue;
             }
-            self.schedule_comparison(now + MEMBER_CHECK_INTERVAL);
+            self.schedule_map_check(now + MEMBER_CHECK_INTERVAL);
             match members_view(host, i).next_step(info) {
                 Some(MembershipStep::AdmitIncarnation(node, incarnation)) => {
                     admit_incarnation(host, now, i, node, incarnation);
@@ -251,17 +253,17 @@ impl MembershipChecks {
                 Some(MembershipStep::ChangeMembers { voters, learners }) => {
                     propose_members(host, now, i, &voters, &learners);
                 }
-                Some(MembershipStep::MarkConverged { epoch }) => {
+                Some(MembershipStep::LogChangeCompleted { epoch }) => {
                     host.queue_control_entry(i, &Order::MembersSettled { epoch });
                 }
-                Some(MembershipStep::UpdateMap(command)) => {
-                    movement.report_manual_change(host, now, info.id, &command);
+                Some(MembershipStep::RecordMembersInMap(command)) => {
+                    movement.report_manual_group_change(host, now, info.id, &command);
                 }
                 Some(MembershipStep::QueryMembers) => host.core.query_location(info.id.base()),
                 None => {}
             }
             if let Some(lane) = host.replicas[i].next_lane_to_add(&host.core.map) {
-                add_lane(host, now, i, lane);
+                propose_adding_lane(host, now, i, lane);
             }
         }
     }
@@ -287,14 +289,15 @@ fn propose_members(host: &mut Host, now: Time, i: usize, voters: &[NodeId], lear
     }
 }
 
-/// Proposes to add the Raft log `lane` to its group once it has a leader, as the other logs will wait for it.
-fn add_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
-    let is_led = host.core.directory.find(lane).is_some_and(GroupLocation::has_had_leader);
-    if !is_led || host.replicas[i].has_control_in_flight() {
+/// Proposes to add the Raft log `lane` to a multi-leader group, but only once that log has a leader. Otherwise merging
+/// the group's logs would stall, waiting for its entries.
+fn propose_adding_lane(host: &mut Host, now: Time, i: usize, lane: GroupId) {
+    let is_led = host.core.group_directory.find(lane).is_some_and(GroupLocation::has_had_leader);
+    if !is_led || host.replicas[i].has_pending_control_entry() {
         return;
     }
     if let Ok((_, index)) = host.propose_control(now, i, &Order::AddLane { lane }) {
-        host.replicas[i].last_control_index = index;
+        host.replicas[i].last_control_entry_index = index;
         tracing::info!(%lane, "a lane is to take part");
     }
 }

@@ -14,7 +14,7 @@ use crate::movement::SlotMover;
 use crate::replica::Replica;
 
 /// The longest pause between two inquiries for a leader, in election timeouts.
-const QUERY_PAUSE_TIMEOUTS_MAX: u64 = 8;
+const LEADER_QUERY_GAP_FACTOR_MAX: u64 = 8;
 
 impl MembershipChecks {
     /// Announces the members and the leader of a replica's group, if they have changed.
@@ -25,27 +25,25 @@ impl MembershipChecks {
         i: usize,
     ) {
         let replica = &mut host.replicas[i];
-        if replica.is_announced() {
+        if replica.is_last_announcement_current() {
             return;
         }
         let Some(leader) = replica.raft.leader() else { return };
         let (index, configuration) = replica.raft.committed_configuration();
         let committed = replica.raft.commit_place();
-        // Include the term of the last committed entry, so that a new term's first commit triggers an announcement,
-        // which supersedes those based on older logs.
+        // The members are announced again whenever this tuple changes. It includes the last committed entry's term, so
+        // that a new leader's first commit overrides announcements made from older logs.
         let announcement = (index, replica.raft.term(), committed.0);
-        if replica.membership.last_announced == announcement
-            || configuration.voters.is_empty()
-            || !replica.is_hosted()
-        {
+        let is_announced = replica.membership.last_announced == announcement;
+        if is_announced || configuration.voters.is_empty() || !replica.is_hosted() {
             return;
         }
         replica.membership.last_announced = announcement;
-        host.core.peers.invalidate_mesh();
+        host.core.peers.mark_monitored_set_stale();
         let (configuration, group) = (configuration.clone(), replica.group);
         let location = GroupLocation { committed, configuration, term: announcement.1, leader };
-        self.record_location(host, movement, group, &location);
-        if leader == host.core.config.node || host.core.peers.is_relay_hub() {
+        self.record_members_and_leader(host, movement, group, &location);
+        if leader == host.core.config.node || host.core.peers.relays_announcements() {
             announce_to_nodes(&mut host.core, group, &location);
         }
         announce_to_cores(&mut host.core, group, &location);
@@ -60,40 +58,40 @@ impl MembershipChecks {
         group: GroupId,
         location: &GroupLocation,
     ) {
-        if self.record_location(host, movement, group, location) {
+        if self.record_members_and_leader(host, movement, group, location) {
             announce_to_cores(&mut host.core, group, location);
-            if host.core.peers.is_relay_hub() {
+            if host.core.peers.relays_announcements() {
                 announce_to_nodes(&mut host.core, group, location);
             }
             if let Some(i) = host.index_of(group) {
-                host.touch(i);
+                host.schedule_replica(i);
             }
         }
         let newer = |known: &&GroupLocation| {
             known.committed > location.committed || known.term > location.term
         };
-        if let Some(known) = host.core.directory.find(group).filter(newer).cloned() {
+        if let Some(known) = host.core.group_directory.find(group).filter(newer).cloned() {
             announce_to_node(&mut host.core, from, group, &known);
         }
     }
 
     /// Records a group's members and leader in the directory. Returns whether anything is new.
-    pub(crate) fn record_location(
+    pub(crate) fn record_members_and_leader(
         &mut self,
         host: &mut Host,
         movement: &mut SlotMover,
         group: GroupId,
         location: &GroupLocation,
     ) -> bool {
-        let changed = host.core.directory.update(group, location);
-        if changed && host.core.map.has_lanes(group) {
+        let changed = host.core.group_directory.merge_announcement(group, location);
+        if changed && host.core.map.is_multi_leader(group) {
             // Recheck membership, because the group's lanes (its additional Raft logs) must have the same members.
-            self.schedule_comparison(Time(0));
+            self.schedule_map_check(Time(0));
         }
         if changed && group == META {
-            // A new leader of group 0 has none of the progress reports sent to its predecessor.
-            movement.resend_progress(host);
-            host.core.peers.invalidate_mesh();
+            // Resend slot migration progress, because the shard master may have a new leader that has not received it.
+            movement.resend_migration_progress(host);
+            host.core.peers.mark_monitored_set_stale();
         }
         changed
     }
@@ -101,11 +99,11 @@ impl MembershipChecks {
 
 /// Announces the groups that this node leads to a node that came up. A hub (a host of group 0) announces all groups.
 pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
-    if host.core.peers.is_relay_hub() {
-        return announce_directory(&mut host.core, node);
+    if host.core.peers.relays_announcements() {
+        return announce_known_leaders(&mut host.core, node);
     }
     for replica in &host.replicas {
-        let (group, location) = (replica.group, host.core.directory.find(replica.group));
+        let (group, location) = (replica.group, host.core.group_directory.find(replica.group));
         if replica.is_leader()
             && let Some(location) = location.filter(|it| it.term == replica.raft.term()).cloned()
         {
@@ -114,9 +112,9 @@ pub(crate) fn announce_all_locations(host: &mut Host, node: NodeId) {
     }
 }
 
-/// Queries all nodes about the group of a replica that finds no leader. The replica may have missed its own removal,
-/// and the voters that it knows may have left too. Or it may have lost data, and so requests no votes.
-pub(crate) fn query_if_leaderless(host: &mut Host, now: Time, i: usize) {
+/// Asks all nodes for the members and leader of a group whose local replica finds no leader. Raft alone may never tell
+/// it: it and the voters that it knows may all have been removed, or it lost data and so never campaigns.
+pub(crate) fn locate_group_if_leaderless(host: &mut Host, now: Time, i: usize) {
     let (replica, timeout) = (&mut host.replicas[i], host.core.config.election_timeout);
     let may_lack_data = replica.raft.leader().is_none() && replica.raft.doubt().is_some();
     let is_leaderless = may_lack_data || replica.raft.role() == RoleKind::PreCandidate;
@@ -125,7 +123,8 @@ pub(crate) fn query_if_leaderless(host: &mut Host, now: Time, i: usize) {
         return;
     }
     let leaderless_for = now.since(*replica.membership.leaderless_since.get_or_insert(now));
-    let pauses = Backoff { first: timeout, longest: Micros(QUERY_PAUSE_TIMEOUTS_MAX * timeout.0) };
+    let pauses =
+        Backoff { first: timeout, longest: Micros(LEADER_QUERY_GAP_FACTOR_MAX * timeout.0) };
     if now < replica.membership.location_queried_at + pauses.after_failing(leaderless_for) {
         return;
     }
@@ -140,10 +139,10 @@ fn announce_to_nodes(core: &mut Core, group: GroupId, location: &GroupLocation) 
     }
 }
 
-fn announce_directory(core: &mut Core, node: NodeId) {
+fn announce_known_leaders(core: &mut Core, node: NodeId) {
     let map = core.map.clone();
     for info in map.all_groups() {
-        let known = core.directory.find(info.id).filter(|_| core.config.is_home_of(info.id));
+        let known = core.group_directory.find(info.id).filter(|_| core.config.is_home_of(info.id));
         if let Some(known) = known.filter(|it| it.has_had_leader()).cloned() {
             announce_to_node(core, node, info.id, &known);
         }
@@ -161,9 +160,9 @@ fn announce_to_cores(core: &mut Core, group: GroupId, location: &GroupLocation) 
     core.broadcast_to_cores(|| CoreMessage::GroupLocation { group, location: location.clone() });
 }
 
-/// Asks about the groups founded after `epoch`. A leader announces its group once, and nodes that
-/// do not know the group yet ignore that.
-pub(crate) fn query_new_groups(host: &mut Host, epoch: u64) {
+/// Asks who leads the groups created after shard map epoch `epoch`. A leader announces itself only once, and this node
+/// has ignored that announcement if its map did not list the group yet.
+pub(crate) fn query_new_group_locations(host: &mut Host, epoch: u64) {
     let map = host.core.map.clone();
     for info in map.all_groups().filter(|info| info.born > epoch) {
         if host.core.config.is_home_of(info.id) && !host.replica_indices.contains_key(&info.id) {
@@ -175,7 +174,7 @@ pub(crate) fn query_new_groups(host: &mut Host, epoch: u64) {
 impl Replica {
     /// Whether the replica's last announcement is still current: it was made after an entry of this
     /// term was committed, and the configuration is the same.
-    fn is_announced(&self) -> bool {
+    fn is_last_announcement_current(&self) -> bool {
         let (raft, (configuration, term, committed)) = (&self.raft, self.membership.last_announced);
         (term, committed) == (raft.term(), raft.term())
             && configuration == raft.configuration_index()

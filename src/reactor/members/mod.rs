@@ -15,17 +15,17 @@ use sunstar_base::Time;
 /// The timers for the core's checks of group membership.
 pub(crate) struct MembershipChecks {
     /// When to look for replicas that are to leave this node.
-    retire_at: Option<Time>,
+    next_retirement_at: Option<Time>,
     /// When the groups' members are next compared with the shard map; `None` while they all match.
-    next_comparison_at: Option<Time>,
+    next_map_check_at: Option<Time>,
 }
 
 impl MembershipChecks {
     pub(crate) fn new(now: Time) -> Self {
-        Self { retire_at: None, next_comparison_at: Some(now) }
+        Self { next_retirement_at: None, next_map_check_at: Some(now) }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.retire_at.into_iter().chain(self.next_comparison_at).min()
+        self.next_retirement_at.into_iter().chain(self.next_map_check_at).min()
     }
 }

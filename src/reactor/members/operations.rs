@@ -9,7 +9,7 @@ use crate::core::Core;
 use crate::host::Host;
 use crate::messages::admin::{
     GroupAnswer, GroupError, GroupMembers, GroupOperation, GroupRefusal, MemberProgress,
-    reconfigure_refusal, refusal,
+    new_refusal, reconfigure_refusal,
 };
 use crate::movement::SlotMover;
 
@@ -24,7 +24,7 @@ pub(crate) fn execute_operation(
     let leads = |&i: &usize| host.replicas[i].is_leader();
     let Some(i) = host.index_of(group).filter(leads) else {
         let message = format!("{} does not lead {group}", host.core.config.node);
-        return Err(refusal(GroupError::NoLeader, message));
+        return Err(new_refusal(GroupError::NoLeader, message));
     };
     match operation {
         GroupOperation::Members {} => {}
@@ -32,10 +32,9 @@ pub(crate) fn execute_operation(
             hand_over(host, now, i, *node)?;
             // Make the new leader the map's preferred leader. Otherwise leadership would soon be transferred back.
             let command = Command::SetLeader { group, leader: *node };
-            if !command.chooses_lane_leader()
-                || host.core.cluster_version().rules().keeps_lane_leaders()
-            {
-                movement.report_manual_change(host, now, group, &command);
+            let rules = host.core.cluster_version().rules();
+            if !command.chooses_lane_leader() || rules.keeps_lane_leaders() {
+                movement.report_manual_group_change(host, now, group, &command);
             }
         }
         GroupOperation::Replace { node, incarnation } => {
@@ -45,7 +44,7 @@ pub(crate) fn execute_operation(
             let current = host.replicas[i].raft.configuration();
             let mut target = target_configuration(group, current, change)?;
             record_incarnations(host, i, &mut target);
-            check_manual_change(group, current, &target)?;
+            check_manual_member_change(group, current, &target)?;
             change_members(host, now, i, &target)?;
         }
     }
@@ -57,14 +56,14 @@ fn hand_over(host: &mut Host, now: Time, i: usize, to: NodeId) -> Result<(), Gro
         return Ok(());
     }
     check_reachable(&host.core, to, false)?;
-    let replica = host.touch(i);
-    replica.raft.transfer(now, to, &mut replica.output).map_err(|error| {
+    let replica = host.schedule_replica(i);
+    replica.raft.transfer(now, to, &mut replica.raft_output).map_err(|error| {
         let reason = match error {
             TransferError::NotLeader { .. } => GroupError::NoLeader,
             TransferError::NotAnotherVoter => GroupError::NotAVoter,
             TransferError::UnderWay { .. } => GroupError::UnderWay,
         };
-        refusal(reason, format!("{to} cannot lead: {error}"))
+        new_refusal(reason, format!("{to} cannot lead: {error}"))
     })
 }
 
@@ -76,26 +75,27 @@ pub(super) fn change_members(
 ) -> Result<(), GroupRefusal> {
     let current = host.replicas[i].raft.configuration();
     let new: Vec<NodeId> = target.members().filter(|&node| !current.is_member(node)).collect();
-    // A group's extra Raft log may add a draining node: the group can leave it only once all its logs share members.
+    // A multi-leader group can drop a draining node only once all of its Raft logs have the same members. So its extra
+    // logs must be allowed to add that node first.
     let is_lane = host.replicas[i].group.lane() > 0;
     new.into_iter().try_for_each(|node| check_reachable(&host.core, node, is_lane))?;
     let wall = host.log_time(i, now);
-    let replica = host.touch(i);
-    let changed = replica.raft.change_members(now, wall, target, &mut replica.output);
+    let replica = host.schedule_replica(i);
+    let changed = replica.raft.change_members(now, wall, target, &mut replica.raft_output);
     changed.map(|_| ()).map_err(|error| reconfigure_refusal(&error))
 }
 
 fn check_reachable(core: &Core, node: NodeId, may_be_draining: bool) -> Result<(), GroupRefusal> {
     if core.map.node(node).is_none() {
-        return Err(refusal(GroupError::UnknownNode, format!("there is no {node}")));
+        return Err(new_refusal(GroupError::UnknownNode, format!("there is no {node}")));
     }
     if !may_be_draining && core.map.draining.contains(&node) {
         let message = format!("{node} is to hold nothing");
         let remedy = "`sunstar ctl undrain` lets it hold and lead groups again";
-        return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
+        return Err(new_refusal(GroupError::Refused, message).with_remedy(remedy));
     }
     if !core.is_reachable(node) {
-        return Err(refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
+        return Err(new_refusal(GroupError::NodeDown, format!("{node} cannot be reached")));
     }
     Ok(())
 }
@@ -139,12 +139,12 @@ fn target_configuration(
         | GroupOperation::Replace { .. } => {}
         GroupOperation::Add { node, .. } if target.voters.contains(&node) => {
             let message = format!("{node} votes in {group} already");
-            return Err(refusal(GroupError::NoChange, message));
+            return Err(new_refusal(GroupError::NoChange, message));
         }
         GroupOperation::Add { node, learner: true } => insert_sorted(&mut target.learners, node),
         GroupOperation::Promote { node } if !target.learners.contains(&node) => {
             let message = format!("{node} is no learner of {group}");
-            return Err(refusal(GroupError::NotALearner, message));
+            return Err(new_refusal(GroupError::NotALearner, message));
         }
         GroupOperation::Add { node, .. } | GroupOperation::Promote { node } => {
             target.learners.retain(|&learner| learner != node);
@@ -152,7 +152,7 @@ fn target_configuration(
         }
         GroupOperation::Remove { node } if !current.is_member(node) => {
             let message = format!("{node} does not belong to {group}");
-            return Err(refusal(GroupError::NotAMember, message));
+            return Err(new_refusal(GroupError::NotAMember, message));
         }
         GroupOperation::Remove { node } => {
             target.learners.retain(|&learner| learner != node);
@@ -161,7 +161,7 @@ fn target_configuration(
         GroupOperation::Set { ref voters } => target = with_voters(current, voters),
     }
     if target.voters.is_empty() {
-        return Err(refusal(GroupError::LastVoter, format!("nobody would vote in {group}")));
+        return Err(new_refusal(GroupError::LastVoter, format!("nobody would vote in {group}")));
     }
     Ok(target)
 }
@@ -178,9 +178,9 @@ pub(super) fn with_voters(current: &Configuration, voters: &[NodeId]) -> Configu
     target
 }
 
-/// Checks that an administrator may choose these members. The map decides the voters of group 0, and a secondary lane
-/// follows its group.
-fn check_manual_change(
+/// Checks that an administrator may make this membership change. The voters of the meta group (0) are set only by the
+/// shard map, and a multi-leader group's extra Raft logs always have the same members as the group.
+fn check_manual_member_change(
     group: GroupId,
     current: &Configuration,
     target: &Configuration,
@@ -189,14 +189,14 @@ fn check_manual_change(
     if group != base {
         let message = format!("{group} is a lane of {base}, and is where {base} is");
         let remedy = format!("change the members of {base}");
-        return Err(refusal(GroupError::Refused, message).with_remedy(remedy));
+        return Err(new_refusal(GroupError::Refused, message).with_remedy(remedy));
     }
     if group != META || current.voters == target.voters {
         return Ok(());
     }
     let message = format!("{META} keeps the shard map, which itself says who holds {META}");
     let remedy = "to have it leave a node: `sunstar ctl drain`";
-    Err(refusal(GroupError::Refused, message).with_remedy(remedy))
+    Err(new_refusal(GroupError::Refused, message).with_remedy(remedy))
 }
 
 fn insert_sorted(list: &mut Vec<NodeId>, node: NodeId) {

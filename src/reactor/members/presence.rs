@@ -41,10 +41,11 @@ const RETIRE_RETRY_DELAY: Micros = Micros::from_secs(1);
 impl Replica {
     /// Returns the facts that decide whether the replica stays on this node; `None` while its configuration is uncommitted.
     fn presence_inputs(&self, core: &Core) -> Option<PresenceInputs> {
-        let (is_leader, directory_revision) = (self.is_leader(), core.directory.revision());
-        let configuration_index = self.raft.configuration_index();
-        let is_certain = self.raft.is_configuration_committed();
-        is_certain.then_some(PresenceInputs { configuration_index, is_leader, directory_revision })
+        self.raft.is_configuration_committed().then_some(PresenceInputs {
+            configuration_index: self.raft.configuration_index(),
+            is_leader: self.is_leader(),
+            group_directory_revision: core.group_directory.revision(),
+        })
     }
 
     /// Whether `node` was removed from the replica's group, or the group from the map.
@@ -54,7 +55,7 @@ impl Replica {
         let (_, committed) = raft.committed_configuration();
         let member = raft.configuration().is_member(node) || committed.is_member(node);
         let position = raft.configuration_place();
-        let excluded = !member || reactor.directory.excludes(self.group, node, position);
+        let excluded = !member || reactor.group_directory.excludes(self.group, node, position);
         forgotten || raft.role() != RoleKind::Leader && excluded
     }
 }
@@ -68,21 +69,23 @@ impl MembershipChecks {
         message: &PeerMessage<'_>,
     ) -> Option<usize> {
         let (group, term) = (message.group, message.term);
-        let known = host.core.directory.find(group)?;
+        let known = host.core.group_directory.find(group)?;
         let stale = term < known.term && !known.configuration.is_member(host.core.config.node);
         if !is_from_leader(message) || !host.core.config.is_home_of(group) || stale {
             return None;
         }
         let i = match host.replica_indices.get(&group) {
-            Some(&i) if host.replicas[i].membership.presence == Presence::Deleting => return None,
+            Some(&i) if host.replicas[i].membership.presence == Presence::DeletingReplica => {
+                return None;
+            }
             Some(&i) => i,
             None => add_placeholder_replica(host, now, group),
         };
         tracing::info!(%group, core = %host.core.config.core, "a replica begins, empty");
         host.core.persistence.log_mut().stage_reset(group, SnapshotPosition::default());
-        host.replicas[i].membership.presence = Presence::Leaving { last_contact_at: now };
+        host.replicas[i].membership.presence = Presence::NonMember { last_contact_at: now };
         host.replicas[i].membership.last_presence_inputs = None;
-        host.replicas[i].report_state_index(&host.core, now);
+        host.replicas[i].report_applied_index_to_raft(&host.core, now);
         for node in host.core.peers.up_nodes() {
             host.step_raft(now, i, host.core.peers.liveness(node));
         }
@@ -90,34 +93,37 @@ impl MembershipChecks {
         Some(i)
     }
 
-    /// Re-evaluates whether the replica at `i` belongs on this node, if its configuration, role or the directory changed.
+    /// Checks again whether this node should still host replica `i`, if its role or its group's known members changed.
     pub(crate) fn update_presence(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
-        let presence_inputs = replica.presence_inputs(&host.core);
-        if presence_inputs.is_some() && replica.membership.last_presence_inputs == presence_inputs {
+        let inputs = replica.presence_inputs(&host.core);
+        if inputs.is_some() && replica.membership.last_presence_inputs == inputs {
             return;
         }
-        replica.membership.last_presence_inputs = presence_inputs;
+        replica.membership.last_presence_inputs = inputs;
         let out = replica.is_hosted() && replica.is_removed(host.core.config.node, &host.core);
-        match replica.membership.presence {
+        let presence = &mut replica.membership.presence;
+        match *presence {
             Presence::Hosted if out => {
-                replica.membership.presence = Presence::Leaving { last_contact_at: now };
+                *presence = Presence::NonMember { last_contact_at: now };
                 self.schedule_retirement(now + retire_delay(&host.core));
             }
-            Presence::Leaving { .. } if !out => replica.membership.presence = Presence::Hosted,
-            Presence::Hosted | Presence::Leaving { .. } | Presence::Deleting | Presence::Absent => {
-            }
+            Presence::NonMember { .. } if !out => *presence = Presence::Hosted,
+            Presence::Hosted
+            | Presence::NonMember { .. }
+            | Presence::DeletingReplica
+            | Presence::ReplicaDeleted => {}
         }
     }
 
     /// Retires the removed replicas whose grace period is over.
-    pub(crate) fn retire_departed(&mut self, host: &mut Host, now: Time) {
-        if self.retire_at.take_if(|at| *at <= now).is_none() {
+    pub(crate) fn retire_removed_replicas(&mut self, host: &mut Host, now: Time) {
+        if self.next_retirement_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         for i in 0..host.replicas.len() {
             let presence = host.replicas[i].membership.presence;
-            let Presence::Leaving { last_contact_at } = presence else { continue };
+            let Presence::NonMember { last_contact_at } = presence else { continue };
             let due = last_contact_at + retire_delay(&host.core);
             if due > now {
                 self.schedule_retirement(due);
@@ -130,15 +136,15 @@ impl MembershipChecks {
     }
 
     fn schedule_retirement(&mut self, at: Time) {
-        self.retire_at = Some(self.retire_at.map_or(at, |known| known.min(at)));
+        self.next_retirement_at = Some(self.next_retirement_at.map_or(at, |known| known.min(at)));
     }
 }
 
-/// Restarts a removed replica's grace period, because a leader that still sends to it relies on it.
+/// Delays deleting a replica that was removed from its group: a leader that still sends it messages still needs it.
 pub(crate) fn postpone_retirement(host: &mut Host, now: Time, i: usize, leader: NodeId) {
     let replica = &mut host.replicas[i];
     if replica.raft.leader() == Some(leader)
-        && let Presence::Leaving { last_contact_at } = &mut replica.membership.presence
+        && let Presence::NonMember { last_contact_at } = &mut replica.membership.presence
     {
         *last_contact_at = now;
     }
@@ -148,8 +154,8 @@ pub(crate) fn postpone_retirement(host: &mut Host, now: Time, i: usize, leader: 
 pub(crate) fn handle_snapshots_removed(host: &mut Host, group: GroupId) {
     if let Some(&i) = host.replica_indices.get(&group) {
         let presence = &mut host.replicas[i].membership.presence;
-        assert_eq!(*presence, Presence::Deleting, "{group}");
-        *presence = Presence::Absent;
+        assert_eq!(*presence, Presence::DeletingReplica, "{group}");
+        *presence = Presence::ReplicaDeleted;
     }
 }
 
@@ -159,34 +165,34 @@ fn add_placeholder_replica(host: &mut Host, now: Time, group: GroupId) -> usize 
     let hard_state = HardState::default();
     let mut replica =
         recovery::placeholder_replica(now, &host.core.config, group, hard_state, None, salt);
-    replica.follow_map(&host.core.map);
-    host.add(replica)
+    replica.update_from_shard_map(&host.core.map);
+    host.add_replica(replica)
 }
 
-/// Retires the replica at `i`. All its effects of this event-loop turn must have been performed.
+/// Removes replica `i` from this node. Its writes and messages of this event-loop turn must have been issued.
 fn retire_replica(host: &mut Host, now: Time, i: usize) {
     let salt = host.core.next_id();
     let replica = &mut host.replicas[i];
     let (group, hard_state) = (replica.group, replica.raft.hard_state());
-    let loss = losses::loss_after_retiring(replica.raft.doubt());
-    assert!(replica.output.hard_state.is_none(), "{group}: term and vote are in the log");
-    replica.abandon_suspended(&mut host.core);
+    let loss = losses::assumed_loss_after_removal(replica.raft.doubt());
+    assert!(replica.raft_output.hard_state.is_none(), "{group}: term and vote are in the log");
+    replica.drop_suspended_work(&mut host.core);
     replica.refuse_all_requests(&mut host.core);
     replica.abort_receiving(&mut host.core);
     host.core.persistence.stage_retirement(group);
     let mut vacant =
         recovery::placeholder_replica(now, &host.core.config, group, hard_state, loss, salt);
-    vacant.follow_map(&host.core.map);
+    vacant.update_from_shard_map(&host.core.map);
     let replaced = std::mem::replace(replica, vacant);
-    // Keep the scheduling fields, because `host.touched_replicas` and the timers still refer to this replica's index.
+    // Keep the scheduling fields, because `host.replicas_to_process` and the timers still refer to this replica's index.
     (replica.needs_processing, replica.timer) = (replaced.needs_processing, replaced.timer);
     replica.last_usage = replaced.last_usage;
-    replica.membership.presence = Presence::Deleting;
-    host.core.garbage.add_machine(replaced.machine);
+    replica.membership.presence = Presence::DeletingReplica;
+    host.core.states_to_free.add_machine(replaced.machine);
     host.merge_queues.schedule_merge(group);
     report_lane_removed(host, now, group);
-    host.core.peers.invalidate_mesh();
-    host.update_usage(i);
+    host.core.peers.mark_monitored_set_stale();
+    host.update_memory_usage(i);
     tracing::info!(%group, core = %host.core.config.core, "the replica is out of its group: it goes");
 }
 
@@ -200,21 +206,22 @@ pub(crate) fn bootstrap_groups(host: &mut Host, now: Time) {
     let (node, core) = (host.core.config.node, host.core.config.core);
     let founded = map.all_groups().filter(|info| info.founders.contains(&node));
     let ours = founded.filter(|info| host.core.config.is_home_of(info.id));
-    for info in ours.filter(|info| !host.replica_indices.contains_key(&info.id)).collect::<Vec<_>>()
-    {
-        let (mut replica, loss) = recovery::founding_replica(now, &host.core.config, info);
+    let missing: Vec<_> = ours.filter(|it| !host.replica_indices.contains_key(&it.id)).collect();
+    for info in missing {
+        let (mut replica, loss) =
+            recovery::build_replica_of_new_group(now, &host.core.config, info);
         assert_eq!(replica.membership.presence, Presence::Hosted, "{}", info.id);
         let is_certain = loss.is_none();
         if let Some(record) = loss {
             host.core.persistence.log_mut().stage_data_loss(info.id, record);
         }
-        replica.follow_map(&map);
-        let i = host.add(replica);
+        replica.update_from_shard_map(&map);
+        let i = host.add_replica(replica);
         for node in host.core.peers.up_nodes() {
             host.step_raft(now, i, host.core.peers.liveness(node));
         }
         if is_certain {
-            host.touch(i).mark_new_group();
+            host.schedule_replica(i).mark_group_newly_created();
         }
         tracing::info!(group = %info.id, %core, "a replica begins, of a new group");
     }

@@ -6,7 +6,7 @@
 //!
 //! An administrator or the shard master begins a replacement while the node is refused. Whatever becomes of them, and
 //! whichever disk the node has in the end, a leader that reaches a member as another incarnation than its group expects
-//! admits that incarnation ([`mismatched_member`]). That undoes a replacement whose old disk has returned, and finishes
+//! admits that incarnation ([`member_with_new_incarnation`]). That undoes a replacement whose old disk has returned, and finishes
 //! one that has missed a group.
 
 use sunstar_base::{Incarnation, NodeId, Time};
@@ -14,7 +14,7 @@ use sunstar_raft::{Configuration, Message};
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupError, GroupRefusal, reconfigure_refusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, new_refusal, reconfigure_refusal};
 use crate::planted::{PlantedBug, is_planted};
 
 /// Whether to deliver a Raft message to the replica at `i`. Votes and acknowledgements are accepted only if the sender
@@ -26,15 +26,15 @@ pub(crate) fn accepts_sender(host: &Host, i: usize, message: &Message) -> bool {
         || host.core.peers.trusts_incarnation(configuration, message.from)
 }
 
-/// Returns a member that runs with a different incarnation than `members` expect, and should be admitted with it.
+/// Finds a member whose disk ID (incarnation) differs from the one in `members`, and should replace that one.
 ///
-/// A node trusts the first incarnation that it sees of a peer. For a new node, that may be a blank disk which all
-/// others refuse. So only an incarnation that was admitted as a replacement takes a voter's place.
-pub(super) fn mismatched_member(
+/// For a voter, the new disk must have been admitted as a replacement. It is not enough that this node accepts it: a
+/// new node trusts the first disk that it sees of a peer, even a blank one that all other nodes refuse.
+pub(super) fn member_with_new_incarnation(
     core: &Core,
     members: &Configuration,
 ) -> Option<(NodeId, Incarnation)> {
-    // An older program may become the next leader, and it does not check its peers' incarnations.
+    // Wait for the cluster upgrade: until then the next leader may run a release that ignores its peers' disk IDs.
     if !core.cluster_version().rules().undoes_replacements() {
         return None;
     }
@@ -54,8 +54,8 @@ pub(super) fn replace_member(
 ) -> Result<(), GroupRefusal> {
     check_replaceable(host, i, node, incarnation)?;
     let wall = host.log_time(i, now);
-    let replica = host.touch(i);
-    let output = &mut replica.output;
+    let replica = host.schedule_replica(i);
+    let output = &mut replica.raft_output;
     let replaced = replica.raft.replace_member(now, wall, (node, incarnation), output);
     replaced.map(|_| ()).map_err(|error| reconfigure_refusal(&error))
 }
@@ -68,19 +68,20 @@ fn check_replaceable(
 ) -> Result<(), GroupRefusal> {
     let group = host.replicas[i].group;
     if host.core.map.node(node).is_none() {
-        return Err(refusal(GroupError::UnknownNode, format!("there is no {node}")));
+        return Err(new_refusal(GroupError::UnknownNode, format!("there is no {node}")));
     }
     if node == host.core.config.node {
         let message = format!("{node} leads {group}, with the disk it has");
-        return Err(refusal(GroupError::NodeUp, message));
+        return Err(new_refusal(GroupError::NodeUp, message));
     }
     if !host.replicas[i].raft.configuration().is_member(node) {
-        return Err(refusal(GroupError::NotAMember, format!("{node} does not belong to {group}")));
+        let message = format!("{node} does not belong to {group}");
+        return Err(new_refusal(GroupError::NotAMember, message));
     }
     let known = host.core.peers.identity(node).filter(|_| host.core.peers.is_up(node));
     match known {
         Some((old, _)) if old != incarnation => {
-            Err(refusal(GroupError::NodeUp, format!("{node} is up as incarnation {old}")))
+            Err(new_refusal(GroupError::NodeUp, format!("{node} is up as incarnation {old}")))
         }
         _ => check_majority_without(&host.core, host.replicas[i].raft.configuration(), node),
     }
@@ -102,7 +103,7 @@ fn check_majority_without(
     }
     let message = format!("the voters that are up have no majority without {node}");
     let remedy = format!("start the other voters, or start {node} on its old data directory");
-    Err(refusal(GroupError::NodeDown, message).with_remedy(remedy))
+    Err(new_refusal(GroupError::NodeDown, message).with_remedy(remedy))
 }
 
 /// Records each new member's current incarnation in `target`, so that only that incarnation is admitted.

@@ -12,7 +12,7 @@
 use sunstar_base::{Bytes, NodeId, Time};
 use sunstar_raft::EntryKind;
 use sunstar_raft::hosting::Fitness;
-use sunstar_wire::allowance::GrowthLimitView;
+use sunstar_wire::allowance::StateSizeLimitView;
 use sunstar_wire::peer::MemoryMessage;
 
 use crate::core::Core;
@@ -20,42 +20,47 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::memory::apply_gate::MemoryStall;
 
-/// The divisor N: a member honours an earlier reservation unless its `--memory` has since dropped by more than 1/N.
+/// Memory that a node reserved for an entry no longer counts if its `--memory` was since lowered by more than 1/N.
 const TOLERATED_LIMIT_DROP_DIVISOR: u64 = 5;
 
-/// On a core at its limit of bytes in flight, one follower's unapplied entries may use 1/N of the limit.
-const BACKLOG_LIMIT_DIVISOR: u64 = 4;
+/// When a core has too many bytes in flight, each follower's unapplied entries may take 1/N of the core's limit.
+const APPLY_BACKLOG_SHARE_DIVISOR: u64 = 4;
 
 impl Replica {
-    /// Whether there is memory for the committed entries that Raft has handed out.
+    /// Whether there is enough memory to apply the committed entries in Raft's output.
     #[inline]
     pub(crate) fn may_apply(&mut self, core: &mut Core, now: Time) -> bool {
-        let Some(first) = self.output.committed.first() else { return true };
+        let Some(first) = self.raft_output.committed.first() else { return true };
         let is_own = self.is_leader() && first.term == self.raft.term();
-        // In a multi-lane group, memory is checked later, when the entries of its logs are merged.
+        // A multi-leader group checks memory later, when it merges its Raft logs into one order (`has_memory_to_merge`).
         if is_own && !self.awaits_memory_to_apply() || self.is_multi_lane() {
             return true;
         }
-        let commands = self.output.committed.iter().filter(|it| it.kind == EntryKind::Command);
-        let bytes_max = commands.map(|entry| unreserved_size(&entry.payload, core)).max();
+        let commands = self.raft_output.committed.iter().filter(|it| it.kind == EntryKind::Command);
+        let bytes_max = commands.map(|entry| unreserved_state_size(&entry.payload, core)).max();
         self.has_memory_for(core, now, bytes_max.unwrap_or(0))
     }
 
     /// Whether there is memory to apply a multi-leader group's next entry. `payload` is `None` if it has no commands.
-    pub(crate) fn may_merge(&mut self, core: &mut Core, now: Time, payload: Option<&[u8]>) -> bool {
-        let bytes_max = payload.map_or(0, |payload| unreserved_size(payload, core));
+    pub(crate) fn has_memory_to_merge(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        payload: Option<&[u8]>,
+    ) -> bool {
+        let bytes_max = payload.map_or(0, |payload| unreserved_state_size(payload, core));
         self.has_memory_for(core, now, bytes_max)
     }
 
     #[inline]
     fn has_memory_for(&mut self, core: &mut Core, now: Time, bytes_max: u64) -> bool {
-        if self.memory.apply_gate.is_paused {
+        if self.memory.apply_backpressure.is_paused {
             return false;
         }
-        if bytes_max == 0 && self.memory.apply_gate.stall.is_none() {
+        if bytes_max == 0 && self.memory.apply_backpressure.memory_stall.is_none() {
             return true;
         }
-        self.update_usage(core);
+        self.update_memory_usage(core);
         let growth = bytes_max.saturating_sub(self.machine.bytes());
         if growth <= core.overcommit_headroom() {
             self.end_memory_stall(core);
@@ -64,36 +69,37 @@ impl Replica {
         let next_check_at = now + core.config.election_timeout;
         let stall =
             MemoryStall { bytes_max, next_check_at, has_timed_out: false, is_reported: false };
-        self.memory.apply_gate.stall.get_or_insert(stall).bytes_max = bytes_max;
-        if core.memory.stalled_groups.insert(self.group) {
-            core.memory.share.demand.stalled_bytes = growth;
+        self.memory.apply_backpressure.memory_stall.get_or_insert(stall).bytes_max = bytes_max;
+        if core.memory.apply_stalled_groups.insert(self.group) {
+            core.memory.share.missing_memory.stalled_growth_bytes = growth;
             core.request_rebalance();
             self.memory.schedule_check(&mut core.memory, self.group, next_check_at);
         }
         false
     }
 
-    /// By how many bytes the entries of a stalled replica may grow its state.
+    /// If the replica is waiting for memory to apply entries, returns how many bytes they may add to its state.
     pub(super) fn stalled_growth_bytes(&self) -> Option<u64> {
-        Some(self.memory.apply_gate.stall?.bytes_max.saturating_sub(self.machine.bytes()))
+        let stall = self.memory.apply_backpressure.memory_stall?;
+        Some(stall.bytes_max.saturating_sub(self.machine.bytes()))
     }
 
     /// The bytes of the committed entries in memory that are not applied.
-    fn backlog_bytes(&self) -> u64 {
+    fn unapplied_entry_bytes(&self) -> u64 {
         let uncommitted = self.raft.bytes_loaded_after(self.raft.commit_index());
         self.raft.bytes_loaded_after(self.raft.applied_index()).saturating_sub(uncommitted) as u64
     }
 
-    /// Tries to resolve a lasting memory stall by transferring leadership or by requesting the leader's state.
+    /// If applying has long been stalled for lack of memory, transfers leadership or requests the leader's snapshot.
     pub(super) fn try_resolve_stall(&mut self, core: &mut Core, now: Time) {
-        let Some(stall) = &mut self.memory.apply_gate.stall else { return };
+        let Some(stall) = &mut self.memory.apply_backpressure.memory_stall else { return };
         let (group, is_due) = (self.group, stall.next_check_at <= now);
         if is_due {
             stall.next_check_at = now + core.config.election_timeout;
         }
         let MemoryStall { bytes_max, next_check_at, has_timed_out, is_reported } = *stall;
-        // Before the node's memory is divided among its cores, a stall does not mean that the node lacks memory.
-        let lacks_memory = is_due && core.has_memory_share();
+        // At startup, a replica may stall just because its core has no share of the node's memory yet. That is no error.
+        let lacks_memory = is_due && core.is_memory_split_among_cores();
         stall.has_timed_out |= is_due;
         stall.is_reported |= lacks_memory;
         self.memory.schedule_check(&mut core.memory, group, next_check_at);
@@ -118,17 +124,23 @@ impl Replica {
         if self.is_leader() {
             self.transfer_to_next_voter(core, now);
         } else if lacks_memory
-            && !self.download.is_active()
+            && !self.incoming_snapshot.is_active()
             && let Some(leader) = self.raft.leader()
         {
-            let others = core.node_usage() - self.last_usage.state;
+            let others = core.node_usage() - self.last_usage.state_bytes;
             let bytes = core.config.overcommit_bytes_max().saturating_sub(others);
             self.send_memory_message(core, now, leader, MemoryMessage::Stalled { bytes });
         }
     }
 
-    /// Sends a snapshot to a member that is stalled for memory, if the state fits in the `bytes` that it has free.
-    pub(super) fn sync_stalled(&mut self, core: &mut Core, now: Time, node: NodeId, bytes: u64) {
+    /// Sends a snapshot to a member that lacks the memory to apply the log, if the current state fits in `bytes`.
+    pub(super) fn send_snapshot_if_it_fits(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        node: NodeId,
+        bytes: u64,
+    ) {
         let Some(matched) = self.raft.match_index(node) else { return };
         if self.machine.bytes() > bytes || self.is_quarantined() || self.awaits_memory_to_apply() {
             return;
@@ -136,19 +148,19 @@ impl Replica {
         if self.last_applied_in_log().0 > matched {
             self.send_snapshot(core, node, now);
         } else if self.unapplied_count() == 0 && !core.persistence.is_full() {
-            // A member accepts only a snapshot that is ahead of its log, so append an empty entry first.
+            // The follower would reject a snapshot that is not ahead of its log. Append a no-op, so that the next one is.
             let time = self.log_time(core, now);
-            let _ = self.raft.propose(now, time, Bytes::default(), &mut self.output);
+            let _ = self.raft.propose(now, time, Bytes::default(), &mut self.raft_output);
         }
     }
 }
 
-/// Returns whether the replica at `i` has memory to accept more entries. Unapplied entries alone could fill it.
+/// Returns whether the replica at `i` has memory for more log entries. Those not yet applied could use it all up.
 #[inline]
 pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
     let replica = &host.replicas[i];
     if replica.is_memory_stalled()
-        || replica.memory.apply_gate.is_paused && host.exceeds_in_flight(0)
+        || replica.memory.apply_backpressure.is_paused && host.exceeds_in_flight_limit(0)
     {
         Fitness::Exhausted
     } else if replica.lanes.is_apply_backlogged() || is_backlogged(host, replica) {
@@ -162,15 +174,16 @@ pub(crate) fn memory_health(host: &Host, i: usize) -> Fitness {
 /// count, because the follower can free those without further appends.
 fn is_backlogged(host: &Host, replica: &Replica) -> bool {
     replica.has_more_to_apply()
-        && host.exceeds_in_flight(0)
-        && replica.backlog_bytes() > host.core.config.in_flight_bytes_max() / BACKLOG_LIMIT_DIVISOR
+        && host.exceeds_in_flight_limit(0)
+        && replica.unapplied_entry_bytes()
+            > host.core.config.in_flight_bytes_max() / APPLY_BACKLOG_SHARE_DIVISOR
 }
 
-/// Returns the state size limit that an entry carries; 0 if this node has already reserved memory for it.
+/// Returns the size to which a log entry may grow its group's state, or 0 if this node has reserved that memory.
 #[inline]
-fn unreserved_size(payload: &[u8], core: &Core) -> u64 {
-    let Some(size_limit) = GrowthLimitView::from_entry(payload) else { return 0 };
+fn unreserved_state_size(payload: &[u8], core: &Core) -> u64 {
+    let Some(size_limit) = StateSizeLimitView::from_entry(payload) else { return 0 };
     let honours = |then: u64| core.config.memory_max >= then - then / TOLERATED_LIMIT_DROP_DIVISOR;
-    let is_reserved = size_limit.node_memory(core.config.node).is_some_and(honours);
+    let is_reserved = size_limit.node_memory_limit(core.config.node).is_some_and(honours);
     if is_reserved { 0 } else { size_limit.bytes_max }
 }

@@ -21,9 +21,9 @@ use sunstar_wire::peer::ReservationStatus;
 use super::eviction_poll::advance_eviction_poll;
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{EvictionQuota, MemoryBody, Shortfall};
+use crate::messages::memory::{EvictionQuota, MemoryMessageBody, MemoryShortfall};
 use crate::replica::Replica;
-use crate::state::memory::pressure::GroupEviction;
+use crate::state::memory::pressure::GroupEvictionState;
 use crate::state::memory::reserver::MemoryReserver;
 use crate::state::memory::share::BALANCER_CORE;
 
@@ -34,7 +34,7 @@ const VICTIMS_MAX: usize = 4_096;
 const WORKING_MEMORY_DIVISOR: u64 = 16;
 
 /// How often a leader that has more to evict checks whether its last entry is applied.
-const APPLY_POLL_INTERVAL: Micros = Micros::from_millis(1);
+const EVICTION_RECHECK_INTERVAL: Micros = Micros::from_millis(1);
 
 /// The divisor N: a node counts as full when less than 1/N of `maxmemory` is free.
 const NEARLY_FULL_DIVISOR: u64 = 1_024;
@@ -52,23 +52,23 @@ pub(crate) fn evict_if_needed(host: &mut Host, now: Time, is_paused: bool) {
 fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
     let core = &mut host.core;
     core.memory.pressure.eviction_check_at = None;
-    let evicted = core.outbox.executor.counters.evicted;
+    let evicted = core.outbox.executor.counters.evicted_key_count;
     if evicted > core.memory.pressure.evicted_keys.0 {
         core.memory.pressure.evicted_keys = (evicted, Some(now));
     }
     if std::mem::take(&mut core.memory.pressure.settings_changed) {
         core.memory.pressure.node_eviction_poll.shortfall = None;
         for replica in &mut host.replicas {
-            replica.memory.eviction = GroupEviction::default();
+            replica.memory.eviction = GroupEvictionState::default();
             replica.sync_eviction_policy(core, now);
-            replica.update_usage(core);
+            replica.update_memory_usage(core);
         }
     }
     advance_eviction_poll(host, now);
     for i in 0..host.replicas.len() {
         propose_eviction(host, now, i, is_paused);
         if host.replicas[i].memory.eviction.quota.is_some() {
-            host.core.memory.pressure.schedule_eviction_check(now + APPLY_POLL_INTERVAL);
+            host.core.memory.pressure.schedule_eviction_check(now + EVICTION_RECHECK_INTERVAL);
         }
     }
 }
@@ -77,7 +77,8 @@ fn run_eviction(host: &mut Host, now: Time, is_paused: bool) {
 /// that no key is named twice.
 fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let (replica, core) = (&mut host.replicas[i], &host.core);
-    let GroupEviction { quota, last_proposal, lagging_data_min, .. } = replica.memory.eviction;
+    let GroupEvictionState { quota, last_proposed_eviction, lowest_bytes_while_behind, .. } =
+        replica.memory.eviction;
     let Some(quota) = quota else { return };
     let may_write = core.persistence.can_write() && !is_paused && !replica.awaits_leader();
     let may_choose = replica.is_trusted_leader() && may_write;
@@ -85,15 +86,17 @@ fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
         return;
     }
     // Drop an eviction quota that cannot be met now. It would be stale later, and the next poll sets a new one.
-    replica.memory.eviction = GroupEviction { last_proposal, ..GroupEviction::default() };
+    replica.memory.eviction =
+        GroupEvictionState { last_proposed_eviction, ..GroupEvictionState::default() };
     let data = replica.machine.data_size().bytes;
-    let floor = quota.size_min.max(replica.time.eviction_floor(now).unwrap_or(0));
+    let floor =
+        quota.data_bytes_min.max(replica.clock_state.unevictable_bytes_in_pause(now).unwrap_or(0));
     let bytes = quota.bytes.min(data.saturating_sub(floor));
     if !may_choose || bytes == 0 {
         return;
     }
     let time = replica.log_time(core, now);
-    let demand = EvictionGoal { bytes, rank_min: quota.rank_min, keys_max: VICTIMS_MAX };
+    let demand = EvictionGoal { bytes, coldness_min: quota.coldness_min, keys_max: VICTIMS_MAX };
     let victims = replica.machine.choose_victims(demand, time);
     if victims.encoded_keys.is_empty() {
         return;
@@ -102,23 +105,25 @@ fn propose_eviction(host: &mut Host, now: Time, i: usize, is_paused: bool) {
     let Ok(entry) = host.propose_control(now, i, &order) else { return };
     let bytes = bytes.saturating_sub(victims.freed_bytes);
     let is_behind = bytes > 0 && victims.is_full;
-    host.replicas[i].memory.eviction = GroupEviction {
+    host.replicas[i].memory.eviction = GroupEvictionState {
         quota: (bytes > 0).then_some(EvictionQuota { bytes, ..quota }),
-        last_proposal: (entry, victims.freed_bytes),
-        sampled_ranks: None,
-        lagging_data_min: is_behind.then(|| lagging_data_min.map_or(data, |least| least.min(data))),
-        holds_commands: is_behind && lagging_data_min.is_some_and(|least| data > least),
+        last_proposed_eviction: (entry, victims.freed_bytes),
+        cached_key_sample: None,
+        lowest_bytes_while_behind: is_behind
+            .then(|| lowest_bytes_while_behind.map_or(data, |least| least.min(data))),
+        commands_await_eviction: is_behind
+            && lowest_bytes_while_behind.is_some_and(|least| data > least),
     };
 }
 
 impl Core {
     /// Takes the eviction policy and `maxmemory` from the cluster's `settings`.
     pub(crate) fn apply_memory_settings(&mut self, settings: &ClusterSettings) {
-        let (pressure, new) =
-            (&mut self.memory.pressure, (Eviction::of(settings), maxmemory(settings)));
+        let pressure = &mut self.memory.pressure;
+        let new = (Eviction::of(settings), maxmemory(settings));
         if (pressure.eviction_config, pressure.maxmemory) != new {
-            ((pressure.eviction_config, pressure.maxmemory), pressure.settings_changed) =
-                (new, true);
+            (pressure.eviction_config, pressure.maxmemory) = new;
+            pressure.settings_changed = true;
             pressure.schedule_eviction_check(Time(0));
         }
     }
@@ -126,10 +131,10 @@ impl Core {
     /// The bytes of data beyond which the node evicts.
     pub(super) fn data_limit(&self) -> u64 {
         let maxmemory = self.memory.pressure.maxmemory.unwrap_or(u64::MAX);
-        maxmemory.min(self.config.memory_max - self.working_memory())
+        maxmemory.min(self.config.memory_max - self.working_memory_bytes())
     }
 
-    pub(super) const fn working_memory(&self) -> u64 {
+    pub(super) const fn working_memory_bytes(&self) -> u64 {
         self.config.memory_max / WORKING_MEMORY_DIVISOR
     }
 
@@ -139,12 +144,12 @@ impl Core {
     }
 
     pub(super) const fn node_evictable_bytes(&self) -> u64 {
-        self.usage.evictable + self.memory.share.other_cores_usage().evictable
+        self.usage.evictable_bytes + self.memory.share.other_cores_usage().evictable_bytes
     }
 
     /// Returns the node's data bytes that the policy cannot evict. A key that is moving between groups counts once.
     pub(super) const fn unevictable_bytes(&self) -> u64 {
-        let leaving = self.usage.pending_removal
+        let leaving = self.usage.pending_removal_bytes
             + self.memory.share.other_cores_usage().pending_removal_bytes;
         (self.node_data_bytes() - self.node_evictable_bytes()).saturating_sub(leaving)
     }
@@ -169,13 +174,16 @@ impl Core {
         let (in_use, until) = self.memory.pressure.in_use_bytes;
         let freeable =
             self.node_evictable_bytes().saturating_sub(if now < until { in_use } else { 0 });
-        let freeable = freeable.min(self.node_data_bytes().saturating_sub(self.eviction_floor()));
+        let freeable =
+            freeable.min(self.node_data_bytes().saturating_sub(self.eviction_threshold_bytes()));
         freeable > 0 && shortfall <= freeable && needs <= self.data_limit()
     }
 
-    /// Returns the data size below which no command triggers eviction: `maxmemory` if that leaves working memory, else 0.
-    fn eviction_floor(&self) -> u64 {
-        let leaves_room = |&limit: &u64| limit < self.config.memory_max - self.working_memory();
+    /// Returns the data size below which no command triggers eviction. That is `maxmemory` if the node's memory limit
+    /// leaves enough above it to execute commands; otherwise 0.
+    fn eviction_threshold_bytes(&self) -> u64 {
+        let leaves_room =
+            |&limit: &u64| limit < self.config.memory_max - self.working_memory_bytes();
         self.memory.pressure.maxmemory.filter(leaves_room).unwrap_or(0)
     }
 
@@ -190,18 +198,19 @@ impl Core {
         if !self.can_evict_enough(now, needs, missing) {
             return None;
         }
-        // With a nonzero `eviction_floor`, the data above it is already being evicted, so no request is needed.
-        if missing > 0 && self.eviction_floor() == 0 {
-            let shortfall = Shortfall { bytes: missing, node_data_bytes: self.node_data_bytes() };
-            self.send_to(now, BALANCER_CORE, MemoryBody::Shortfall(shortfall));
+        // If `maxmemory` applies (the threshold is nonzero), data above it is evicted anyway, so skip the request.
+        if missing > 0 && self.eviction_threshold_bytes() == 0 {
+            let shortfall =
+                MemoryShortfall { bytes: missing, node_data_bytes: self.node_data_bytes() };
+            self.send_to(now, BALANCER_CORE, MemoryMessageBody::EvictForShortfall(shortfall));
         }
-        let is_known = self.peers.versions.in_force.rules().surveys_leaders_for_eviction();
+        let is_known = self.cluster_version().rules().surveys_leaders_for_eviction();
         Some(if is_known { ReservationStatus::Evicting } else { ReservationStatus::Exhausted })
     }
 }
 
 impl Replica {
-    /// Configures the state machine, which may be new, to track key accesses for the cluster's eviction policy.
+    /// Gives the state machine the cluster's eviction policy, so that even a newly loaded one tracks key accesses.
     #[inline]
     pub(super) fn sync_eviction_policy(&mut self, core: &Core, now: Time) {
         let rule = core.memory.pressure.eviction_config.map(|rule| (rule, self.raft.term()));
@@ -211,79 +220,83 @@ impl Replica {
     }
 
     fn has_victims_in_flight(&self) -> bool {
-        let ((term, index), _) = self.memory.eviction.last_proposal;
+        let ((term, index), _) = self.memory.eviction.last_proposed_eviction;
         term == self.raft.term() && index > self.last_applied_in_log().0
     }
 
     /// Returns the bytes of data whose eviction is requested or proposed, but not applied yet.
-    pub(super) fn evicting_bytes(&self) -> u64 {
-        let GroupEviction { quota, last_proposal: (_, proposed), .. } = self.memory.eviction;
+    pub(super) fn pending_eviction_bytes(&self) -> u64 {
+        let GroupEvictionState { quota, last_proposed_eviction: (_, proposed), .. } =
+            self.memory.eviction;
         quota.map_or(0, |it| it.bytes) + if self.has_victims_in_flight() { proposed } else { 0 }
     }
 
     /// Handles a member's request to evict keys. Evictions that other members have requested count towards it.
     pub(super) fn on_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
-        if self.is_trusted_leader() && self.maybe_defer_quota(core, now) {
+        if self.is_trusted_leader() && self.maybe_defer_eviction(core, now) {
             return;
         }
         let pressure = &mut core.memory.pressure;
-        let remaining = self.machine.data_size().bytes.saturating_sub(self.evicting_bytes());
-        let bytes = quota.bytes.min(remaining.saturating_sub(quota.size_min));
+        let remaining =
+            self.machine.data_size().bytes.saturating_sub(self.pending_eviction_bytes());
+        let bytes = quota.bytes.min(remaining.saturating_sub(quota.data_bytes_min));
         let may_evict = self.machine.rules().evicts_keys() && pressure.eviction_config.is_some();
         if bytes > 0 && may_evict && self.is_trusted_leader() {
             let earlier = self.memory.eviction.quota.unwrap_or(EvictionQuota { bytes: 0, ..quota });
-            let (bytes, size_min) = (earlier.bytes + bytes, earlier.size_min.min(quota.size_min));
-            self.memory.eviction.quota = Some(EvictionQuota { bytes, size_min, ..quota });
+            let (bytes, data_bytes_min) =
+                (earlier.bytes + bytes, earlier.data_bytes_min.min(quota.data_bytes_min));
+            self.memory.eviction.quota = Some(EvictionQuota { bytes, data_bytes_min, ..quota });
             pressure.schedule_eviction_check(now);
         }
     }
 
-    /// Handles a cluster version 5 eviction request, which gives a target size for the whole state machine.
-    pub(super) fn shrink_to(&mut self, core: &mut Core, now: Time, state: u64) {
+    /// Evicts keys to shrink the group's whole state to `state` bytes, as requests of cluster version 5 demand.
+    pub(super) fn evict_to_state_size(&mut self, core: &mut Core, now: Time, state: u64) {
         let bytes = self.machine.bytes().saturating_sub(state);
-        let size_min = self.machine.data_size().bytes.saturating_sub(bytes);
-        self.on_quota(core, now, EvictionQuota { group: self.group, bytes, size_min, rank_min: 0 });
+        let data_bytes_min = self.machine.data_size().bytes.saturating_sub(bytes);
+        let quota = EvictionQuota { group: self.group, bytes, data_bytes_min, coldness_min: 0 };
+        self.on_quota(core, now, quota);
     }
 
-    /// Encodes an entry's state size limit (allowance), including the data bound that `maxmemory` or eviction imposes.
+    /// Encodes how large a log entry may grow the state machine, with the user data cap from `maxmemory` or eviction.
     pub(super) fn encode_size_limit(
         &self,
         core: &Core,
         now: Time,
         reserver: &MemoryReserver,
     ) -> Vec<u8> {
-        if self.defers_eviction(core, now) && self.defers_at_maxmemory(core, reserver) {
+        if self.defers_eviction(core, now) && self.defers_commands_at_maxmemory(core, reserver) {
             let bytes_max = (core.data_limit() + self.last_usage.data_bytes)
                 .saturating_sub(core.node_data_bytes());
             let bound = Some(MaxmemoryLimit {
                 bytes_max,
-                counts_persistent: true,
-                counts_expiring: true,
+                counts_keys_without_ttl: true,
+                counts_keys_with_ttl: true,
                 is_hard: false,
             });
             return reserver.encode_frame(reserver.size_limit, reserver.rejects_excess(), bound);
         }
         let (pressure, size) = (&core.memory.pressure, self.machine.bytes());
-        let (kept, evictable) =
-            (self.last_usage.data_bytes - self.last_usage.evictable, pressure.evictable_keys());
+        let kept = self.last_usage.data_bytes - self.last_usage.evictable_bytes;
+        let evictable = pressure.evictable_keys();
         let own_share = |it: u64| it.saturating_add(kept).saturating_sub(core.unevictable_bytes());
         let bytes_max = pressure.maxmemory.map(own_share);
         if self.machine.rules().separates_working_memory() {
             let bound = bytes_max.map(|bytes_max| MaxmemoryLimit {
                 bytes_max,
-                counts_persistent: evictable != Evictable::All,
-                counts_expiring: evictable == Evictable::None,
-                is_hard: !self.defers_at_maxmemory(core, reserver),
+                counts_keys_without_ttl: evictable != Evictable::AllKeys,
+                counts_keys_with_ttl: evictable == Evictable::None,
+                is_hard: !self.defers_commands_at_maxmemory(core, reserver),
             });
             return reserver.encode_frame(reserver.size_limit, reserver.rejects_excess(), bound);
         }
-        // Cluster version 5 has one limit for data and working memory, and members do not report whether they evict. So
-        // while the node exceeds its limit, data must not grow into working memory that is freed meanwhile.
+        // Cluster version 5 has one limit for both data and commands' temporary memory, and members do not report if
+        // they evict. So cap the data here, or on a node over its limit it would grow into temporary memory as that is
+        // freed.
         let limited = bytes_max
             .map(|it| size.saturating_add(it).saturating_sub(kept).max(self.last_usage.data_bytes));
-        if let Some(bytes_max) =
-            limited.filter(|&it| it <= reserver.size_limit && evictable != Evictable::All)
-        {
+        let is_binding = |&it: &u64| it <= reserver.size_limit && evictable != Evictable::AllKeys;
+        if let Some(bytes_max) = limited.filter(is_binding) {
             return reserver.encode_frame(bytes_max, true, None);
         }
         let free = core.config.memory_max.saturating_sub(core.node_usage());

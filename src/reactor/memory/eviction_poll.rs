@@ -17,10 +17,10 @@ use sunstar_wire::peer::MemoryMessage;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryBody, Shortfall};
+use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryMessageBody, MemoryShortfall};
 use crate::replica::Replica;
 use crate::state::memory::pressure::EvictionPoll;
-use crate::state::memory::quotas::{EvictionLimits, compute_quotas};
+use crate::state::memory::quotas::{EvictionLimits, compute_eviction_quotas};
 use crate::state::memory::share::BALANCER_CORE;
 
 /// The minimum interval between two eviction polls. It is usually longer than an entry takes to commit.
@@ -32,30 +32,32 @@ const SAMPLED_KEYS: u64 = 128;
 /// The divisor N: an eviction poll waits 1/N of an election timeout for a leader's answer.
 const POLL_TIMEOUT_DIVISOR: u64 = 4;
 
-/// Advances the eviction poll: queries the groups' leaders, reports to core 0, and forwards eviction quotas.
+/// Advances the node's search for keys to evict: asks group leaders for reports, passes those to core 0, and forwards
+/// how much each group must evict.
 pub(super) fn advance_eviction_poll(host: &mut Host, now: Time) {
     let (core, replicas) = (&mut host.core, &mut host.replicas);
     core.maybe_start_eviction_poll(now);
     if std::mem::take(&mut core.memory.pressure.eviction_poll_requested) {
         let deadline = now + Micros(core.config.election_timeout.0 / POLL_TIMEOUT_DIVISOR);
-        let (number, pending, reports) = (core.next_id(), Vec::new(), Vec::new());
-        core.memory.pressure.poll = Some(EvictionPoll { number, deadline, pending, reports });
+        let (poll_id, pending, reports) = (core.next_id(), Vec::new(), Vec::new());
+        core.memory.pressure.eviction_poll =
+            Some(EvictionPoll { poll_id, deadline, pending, reports });
         for replica in replicas.iter_mut().filter(|it| it.last_usage.data_bytes > 0) {
-            replica.poll_leader_for_eviction(core, now, number);
+            replica.poll_leader_for_eviction(core, now, poll_id);
         }
     }
     let is_over = |poll: &mut EvictionPoll| poll.pending.is_empty() || poll.deadline <= now;
-    let finished = core.memory.pressure.poll.take_if(is_over);
+    let finished = core.memory.pressure.eviction_poll.take_if(is_over);
     if let Some(EvictionPoll { pending, mut reports, .. }) = finished {
         let silent = replicas.iter().filter(|it| pending.contains(&it.group));
-        reports.extend(silent.map(Replica::fallback_eviction_report));
-        core.send_to(now, BALANCER_CORE, MemoryBody::EvictionReports(reports));
-    } else if let Some(deadline) = core.memory.pressure.poll.as_ref().map(|poll| poll.deadline) {
+        reports.extend(silent.map(Replica::report_for_silent_leader));
+        core.send_to(now, BALANCER_CORE, MemoryMessageBody::EvictionReports(reports));
+    } else if let Some(EvictionPoll { deadline, .. }) = core.memory.pressure.eviction_poll {
         core.memory.pressure.schedule_eviction_check(deadline);
     }
     for quota in std::mem::take(&mut host.core.memory.pressure.quotas) {
         if let Some(i) = host.index_of(quota.group) {
-            host.replicas[i].forward_quota(&mut host.core, now, quota);
+            host.replicas[i].forward_eviction_quota(&mut host.core, now, quota);
         }
     }
 }
@@ -73,15 +75,16 @@ impl Core {
     fn maybe_start_eviction_poll(&mut self, now: Time) {
         if self.next_eviction_poll_at().is_some_and(|at| at <= now) {
             let poll = &mut self.memory.pressure.node_eviction_poll;
-            (poll.current_shortfall, poll.pending_cores) = (poll.shortfall.take(), self.config.smp);
-            for core in 0..self.config.smp {
-                self.send_to(now, CoreId(core), MemoryBody::EvictionPoll);
+            (poll.current_shortfall, poll.pending_cores) =
+                (poll.shortfall.take(), self.config.core_count);
+            for core in 0..self.config.core_count {
+                self.send_to(now, CoreId(core), MemoryMessageBody::EvictionPoll);
             }
         }
     }
 
     /// On core 0: notes that a command waits for keys to be evicted.
-    pub(super) fn record_shortfall(&mut self, shortfall: Shortfall) {
+    pub(super) fn record_shortfall(&mut self, shortfall: MemoryShortfall) {
         let largest = &mut self.memory.pressure.node_eviction_poll.shortfall;
         *largest = largest.filter(|it| it.bytes > shortfall.bytes).or(Some(shortfall));
     }
@@ -95,31 +98,34 @@ impl Core {
         reports: Vec<EvictionReport>,
     ) {
         let poll = &mut self.memory.pressure.node_eviction_poll;
-        poll.reports.push((from, reports));
+        poll.reports_by_core.push((from, reports));
         poll.pending_cores -= 1;
         if poll.pending_cores > 0 {
             return;
         }
         poll.next_poll_at = now + POLL_INTERVAL;
         let (shortfall, by_core) =
-            (poll.current_shortfall.take(), std::mem::take(&mut poll.reports));
+            (poll.current_shortfall.take(), std::mem::take(&mut poll.reports_by_core));
         let all: Vec<&EvictionReport> = by_core.iter().flat_map(|(_, reports)| reports).collect();
         let samples = self.memory.pressure.eviction_config.map_or(1, |rule| rule.samples.into());
-        let limits =
-            EvictionLimits { limit: self.data_limit(), headroom: self.working_memory(), samples };
-        let quotas = compute_quotas(&all, limits, shortfall);
+        let keep_free_bytes = self.working_memory_bytes();
+        let limits = EvictionLimits { limit: self.data_limit(), keep_free_bytes, samples };
+        let quotas = compute_eviction_quotas(&all, limits, shortfall);
         let in_use = all.iter().map(|it| it.in_use_bytes).fold(0, u64::saturating_add);
         for (core, reports) in &by_core {
             let own =
                 quotas.iter().filter(|quota| reports.iter().any(|it| it.group == quota.group));
-            self.send_to(now, *core, MemoryBody::EvictionQuotas(own.copied().collect(), in_use));
+            let body = MemoryMessageBody::EvictionQuotas(own.copied().collect(), in_use);
+            self.send_to(now, *core, body);
         }
     }
 
     /// Records a leader's answer to the eviction poll with ID `number`.
     pub(super) fn handle_leader_report(&mut self, now: Time, number: u64, report: EvictionReport) {
         let pressure = &mut self.memory.pressure;
-        let Some(poll) = pressure.poll.as_mut().filter(|it| it.number == number) else { return };
+        let Some(poll) = pressure.eviction_poll.as_mut().filter(|it| it.poll_id == number) else {
+            return;
+        };
         if let Some(at) = poll.pending.iter().position(|&group| group == report.group) {
             poll.pending.swap_remove(at);
             poll.reports.push(report);
@@ -134,35 +140,38 @@ impl Replica {
     fn poll_leader_for_eviction(&mut self, core: &mut Core, now: Time, number: u64) {
         let is_reachable = |&node: &NodeId| core.is_reachable(node);
         let report = match self.raft.leader().filter(is_reachable).filter(|_| self.is_hosted()) {
-            None => Some(self.fallback_eviction_report()),
-            Some(_) if !core.peers.versions.in_force.rules().surveys_leaders_for_eviction() => {
+            None => Some(self.report_for_silent_leader()),
+            Some(_) if !core.cluster_version().rules().surveys_leaders_for_eviction() => {
                 Some(self.legacy_eviction_report(core, now))
             }
             Some(leader) => {
-                core.memory.pressure.poll.iter_mut().for_each(|it| it.pending.push(self.group));
+                if let Some(poll) = &mut core.memory.pressure.eviction_poll {
+                    poll.pending.push(self.group);
+                }
                 self.send_memory_message(core, now, leader, MemoryMessage::Survey { number });
                 None
             }
         };
-        if let Some(poll) = &mut core.memory.pressure.poll {
+        if let Some(poll) = &mut core.memory.pressure.eviction_poll {
             poll.reports.extend(report);
         }
     }
 
-    /// Returns the eviction report for a group whose leader does not answer. Its data may be deleted by now, so it
-    /// triggers no eviction.
-    fn fallback_eviction_report(&self) -> EvictionReport {
-        let size = self.last_usage.data_bytes;
-        EvictionReport { group: self.group, size, unconfirmed: size, ..EvictionReport::default() }
+    /// Returns a substitute report of a group's data size, for when its leader does not answer. The size is marked as
+    /// unconfirmed and causes no eviction, because the data may have been deleted since.
+    fn report_for_silent_leader(&self) -> EvictionReport {
+        let data_bytes = self.last_usage.data_bytes;
+        let empty = EvictionReport { group: self.group, ..EvictionReport::default() };
+        EvictionReport { data_bytes, unconfirmed_bytes: data_bytes, ..empty }
     }
 
-    /// The report for a group in cluster version 5, whose leader may run a program that answers no eviction poll. No
-    /// member knows all reads, so groups evict in proportion to their sizes.
+    /// Builds a group's eviction report locally in cluster version 5, where the leader's release may be too old to send
+    /// one. No member sees all reads, so the coldest keys are unknown, and groups evict in proportion to their sizes.
     fn legacy_eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
-        let report = EvictionReport { sample: Vec::new(), ..self.eviction_report(core, now) };
+        let report = EvictionReport { key_sample: Vec::new(), ..self.eviction_report(core, now) };
         let each = report.evictable_bytes.div_ceil(SAMPLED_KEYS);
-        let sample = (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect();
-        EvictionReport { sample, ..report }
+        let key_sample = (0..SAMPLED_KEYS).map(|tie| (EVICTION_RANK_MIN + tie, each)).collect();
+        EvictionReport { key_sample, ..report }
     }
 
     /// On a leader: answers a member's eviction poll with the group's sizes and the coldness of sampled keys.
@@ -171,9 +180,9 @@ impl Replica {
             return;
         }
         let own = self.eviction_report(core, now);
-        let words = own.sample.into_iter().flat_map(<[u64; 2]>::from);
+        let words = own.key_sample.into_iter().flat_map(<[u64; 2]>::from);
         let ranks = &words.flat_map(u64::to_le_bytes).collect::<Vec<_>>();
-        let (data, unsure) = (own.size, own.unconfirmed);
+        let (data, unsure) = (own.data_bytes, own.unconfirmed_bytes);
         let (evictable, spared) = (own.evictable_bytes, own.in_use_bytes);
         let report = MemoryMessage::Report { number, data, unsure, evictable, spared, ranks };
         self.send_memory_message(core, now, node, report);
@@ -181,34 +190,34 @@ impl Replica {
 
     fn eviction_report(&mut self, core: &Core, now: Time) -> EvictionReport {
         let (data, evicting, time) =
-            (self.machine.data_size(), self.evicting_bytes(), self.log_time(core, now));
-        let evictable = data.evictable(core.memory.pressure.evictable_keys());
-        self.memory.eviction.sampled_ranks.take_if(|(_, until)| *until <= now);
-        let (ranks, _) = self.memory.eviction.sampled_ranks.get_or_insert_with(|| {
+            (self.machine.data_size(), self.pending_eviction_bytes(), self.log_time(core, now));
+        let evictable = data.evictable_bytes(core.memory.pressure.evictable_keys());
+        self.memory.eviction.cached_key_sample.take_if(|(_, until)| *until <= now);
+        let (ranks, _) = self.memory.eviction.cached_key_sample.get_or_insert_with(|| {
             // Each key of the node is about as likely to be sampled, whichever group has it.
             let count =
                 SAMPLED_KEYS.saturating_mul(evictable).div_ceil(core.node_evictable_bytes().max(1));
             let count = usize::try_from(count.min(SAMPLED_KEYS)).expect("they are few");
             let ranks = self.machine.sample_eviction_ranks(count, time);
-            (scale_samples(ranks, evictable), now + POLL_INTERVAL)
+            (scale_sample_costs_to_total(ranks, evictable), now + POLL_INTERVAL)
         });
         EvictionReport {
             group: self.group,
-            size: data.bytes.saturating_sub(evicting),
-            unconfirmed: self.machine.pending_removal_bytes(),
+            data_bytes: data.bytes.saturating_sub(evicting),
+            unconfirmed_bytes: self.machine.pending_removal_bytes(),
             evictable_bytes: evictable.saturating_sub(evicting),
             in_use_bytes: self.machine.eviction_exempt_bytes(time),
-            sample: ranks.clone(),
+            key_sample: ranks.clone(),
         }
     }
 
-    fn forward_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
+    fn forward_eviction_quota(&mut self, core: &mut Core, now: Time, quota: EvictionQuota) {
         let Some(leader) = self.raft.leader() else { return };
-        let EvictionQuota { bytes, size_min: data, rank_min, .. } = quota;
-        let message = if core.peers.versions.in_force.rules().surveys_leaders_for_eviction() {
-            MemoryMessage::Evict { bytes, data, rank_min }
+        let EvictionQuota { bytes, data_bytes_min: data, coldness_min, .. } = quota;
+        let message = if core.cluster_version().rules().surveys_leaders_for_eviction() {
+            MemoryMessage::Evict { bytes, data, coldness_min }
         } else {
-            let overhead = self.last_usage.state.saturating_sub(self.last_usage.data_bytes);
+            let overhead = self.last_usage.state_bytes.saturating_sub(self.last_usage.data_bytes);
             MemoryMessage::Shrink { bytes: overhead + data }
         };
         self.send_memory_message(core, now, leader, message);
@@ -221,8 +230,8 @@ pub(super) fn decode_eviction_ranks(bytes: &[u8]) -> Vec<(u64, u64)> {
     pairs.map(|&[rank, bytes]| (u64::from_le_bytes(rank), u64::from_le_bytes(bytes))).collect()
 }
 
-/// Scales the costs of sampled keys, so that they add up to the `total` of all keys.
-fn scale_samples(mut ranks: Vec<(u64, u64)>, total: u64) -> Vec<(u64, u64)> {
+/// Scales up the sampled keys' sizes in bytes so that they sum to `total`, and so stand for all keys.
+fn scale_sample_costs_to_total(mut ranks: Vec<(u64, u64)>, total: u64) -> Vec<(u64, u64)> {
     let sampled: u64 = ranks.iter().map(|(_, cost)| cost).sum();
     for (_, bytes) in &mut ranks {
         let share = (u128::from(*bytes) * u128::from(total)).div_ceil(sampled.into());

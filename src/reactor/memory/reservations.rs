@@ -1,53 +1,54 @@
-//! A member's side of memory reservation: it reserves and releases memory for its replica's state.
+//! Reserves and releases memory for a replica's state, at the request of a leader that proposes writes.
 //!
-//! A reservation shrinks only after its proposer has said that it uses less, and the entries that
-//! were proposed before are applied here.
+//! A reservation shrinks only after that leader has asked for less, and this replica has applied the entries that were
+//! proposed under the larger reservation.
 
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
 use sunstar_raft::EntryKind;
-use sunstar_wire::allowance::GrowthLimitView;
+use sunstar_wire::allowance::StateSizeLimitView;
 use sunstar_wire::movement::Order;
 use sunstar_wire::peer::{MemoryMessage, MemoryOffer, ReservationStatus, ReserveRequest};
 
 use crate::core::Core;
-use crate::messages::memory::MemoryDemand;
+use crate::messages::memory::MissingMemory;
 use crate::replica::Replica;
-use crate::state::memory::reservations::{
-    ExpiringReservation, Reservation, ReservationEnd, Reservations,
-};
+use crate::state::memory::reservations::ReservationExpiry::{AtTime, WhenEntryApplied};
+use crate::state::memory::reservations::{ExpiringReservation, Reservation, Reservations};
 
-/// A node with under 1/N of its memory free reclaims no reservations for a group whose command cannot fit.
+/// A node is nearly full with under 1/N of its memory free. If a group's command cannot fit anyway, such a node does
+/// not make other groups give up reserved memory for that group.
 const NEARLY_FULL_DIVISOR: u64 = 64;
 
-/// The minimum wait for other groups to release memory. It exceeds the time for which they reserve memory for a command
-/// that is never retried.
+/// The minimum time to wait for other groups to release memory. It is long enough for memory that they reserved for a
+/// command's retry to be released if the retry never comes.
 const RECLAIM_TIMEOUT_MIN: Micros = Micros::from_secs(1);
 
 /// The required and the desired state machine size, in bytes, for which a member tries to reserve memory.
 struct ReservationTarget {
-    /// The state size that the member must reserve, waiting for other groups to release memory if necessary.
-    required: u64,
+    /// The memory in bytes that the replica must reserve for its data, even if it has to wait for other groups.
+    required_bytes: u64,
     /// The state size that the member reserves if enough memory is free.
-    desired: u64,
+    desired_bytes: u64,
 }
 
 impl Replica {
-    /// After a start: reserves again the memory that the unapplied entries in the log may take.
+    /// At startup, reserves the memory that applying the log's remaining entries may need.
     pub(crate) fn reserve_for_log(&mut self) {
         let indices = self.raft.first_index().0..=self.raft.last_index().0;
         let entries = indices.rev().map_while(|index| self.raft.entry(Index(index)));
         for entry in entries.filter(|entry| entry.kind == EntryKind::Command) {
-            if let Some(size_limit) = GrowthLimitView::from_entry(&entry.payload) {
-                self.memory.expects_size_limits = true;
-                if !self.lanes.is_stateless() && entry.index > self.last_applied_in_log().0 {
-                    let until = ReservationEnd::Applied(entry.term, entry.index);
+            if let Some(size_limit) = StateSizeLimitView::from_entry(&entry.payload) {
+                self.memory.log_has_size_limits = true;
+                if !self.lanes.has_no_state_machine() && entry.index > self.last_applied_in_log().0
+                {
+                    let until = WhenEntryApplied(entry.term, entry.index);
                     let reservation = ExpiringReservation { bytes: size_limit.bytes_max, until };
-                    self.memory.reservations.expiring.push(reservation);
+                    self.memory.reservations.expiring_former_sizes.push(reservation);
                 }
                 break;
             }
-            if let Some(version) = Order::raised_version(&entry.payload) {
-                self.memory.expects_size_limits = version.rules().has_allowances();
+            if let Some(version) = Order::new_cluster_version(&entry.payload) {
+                self.memory.log_has_size_limits = version.rules().has_allowances();
                 break;
             }
         }
@@ -63,7 +64,7 @@ impl Replica {
         term: Term,
         request: ReserveRequest,
     ) {
-        let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
+        let Reservations { by_node, expiring_former_sizes, .. } = &mut self.memory.reservations;
         let at = by_node.iter().position(|it| it.node == node).unwrap_or_else(|| {
             by_node.push(Reservation { node, term, ..Reservation::default() });
             by_node.len() - 1
@@ -74,36 +75,37 @@ impl Replica {
         }
         let ceiling = request.desired.max(request.needed);
         if reservation.bytes > ceiling {
-            let later = ReservationEnd::Time(now + core.config.heartbeat_interval);
-            let until = request.fence.map_or(later, |fence| ReservationEnd::Applied(term, fence));
-            expiring.push(ExpiringReservation { bytes: reservation.bytes, until });
+            let later = AtTime(now + core.config.heartbeat_interval);
+            let until = request.fence.map_or(later, |fence| WhenEntryApplied(term, fence));
+            expiring_former_sizes.push(ExpiringReservation { bytes: reservation.bytes, until });
             reservation.bytes = ceiling;
         }
         if (term, request.number) > (reservation.term, reservation.request.number) {
             reservation.awaited_rebalance = None;
         }
-        (reservation.term, reservation.request, reservation.last_answer) = (term, request, None);
+        (reservation.term, reservation.request, reservation.last_reported_status) =
+            (term, request, None);
         self.expire_reservations(core, now);
         let is_first = core.memory.waiting_groups.first().is_none_or(|&first| first == self.group);
-        let mut demand = core.memory.share.demand;
+        let mut demand = core.memory.share.missing_memory;
         if self.answer_memory_requests(core, now, is_first, &mut demand) {
-            core.memory.share.demand = demand;
+            core.memory.share.missing_memory = demand;
             if !core.memory.waiting_groups.contains(&self.group) {
                 core.memory.waiting_groups.push(self.group);
             }
-            // Schedule a check right away, so that the core recomputes how much memory its waiting groups lack.
+            // This group now waits for memory, so make the core recompute its total memory shortfall at once.
             self.memory.schedule_check(&mut core.memory, self.group, now);
         }
     }
 
-    /// Reserves as much as possible for the open requests, and answers them. Returns whether any still waits, and adds
-    /// their shortfall to `demand`. `is_first` means that no other group has waited longer.
+    /// Reserves as much memory as possible for pending requests, and answers them. Returns whether any still waits, and
+    /// adds the bytes they lack to `demand`. `is_first`: this group has waited longest for memory.
     pub(super) fn answer_memory_requests(
         &mut self,
         core: &mut Core,
         now: Time,
         is_first: bool,
-        demand: &mut MemoryDemand,
+        demand: &mut MissingMemory,
     ) -> bool {
         let mut offers = Vec::new();
         for at in 0..self.memory.reservations.by_node.len() {
@@ -125,24 +127,25 @@ impl Replica {
         now: Time,
         at: usize,
         is_first: bool,
-        demand: &mut MemoryDemand,
+        demand: &mut MissingMemory,
     ) -> Option<(NodeId, MemoryOffer)> {
-        self.update_usage(core);
+        self.update_memory_usage(core);
         let (ask, state) = (self.memory.reservations.by_node[at].request, self.machine.bytes());
-        // The size that the state could reach if no other group had a reservation.
+        // The size that this group's state could reach if no other group had reserved any of the node's memory.
         let limit = core.config.memory_max.saturating_sub(core.node_usage() - state);
-        let ReservationTarget { required, desired } = target_sizes(&ask, limit, core);
-        // Memory that was released for waiting groups must not be reserved again before those groups get it.
+        let ReservationTarget { required_bytes: required, desired_bytes } =
+            reservation_target_sizes(&ask, limit, core);
+        // While other groups wait for memory, do not take back the memory that was released for them.
         let reservations = &self.memory.reservations;
         let is_contended = core.is_memory_contended();
         let reserved =
-            if is_contended { reservations.largest_current() } else { reservations.bytes };
+            if is_contended { reservations.largest_active_bytes() } else { reservations.bytes };
         let held = state.max(reserved);
         let free = if is_first || !is_contended { core.reservable_bytes() } else { 0 };
         let guaranteed = required.min(held + free).max(held);
         // Leave half of the free memory for other groups, or all of it while any group waits for memory.
         let ahead = if is_contended { 0 } else { (held + free - guaranteed) / 2 };
-        let bytes = desired.min(guaranteed + ahead);
+        let bytes = desired_bytes.min(guaranteed + ahead);
         let reservation = &mut self.memory.reservations.by_node[at];
         reservation.bytes = reservation.bytes.max(bytes);
 
@@ -157,9 +160,9 @@ impl Replica {
         let until = wait.map_or(now + timeout, |(until, _)| until);
         let brief = core.config.heartbeat_interval;
         let verdict = if !is_known {
-            reservation.last_answer
+            reservation.last_reported_status
         } else if bytes < required && bytes >= ask.least && now + timeout >= until + brief {
-            // Stop waiting for other groups to release memory, because the request's minimum is met and may suffice.
+            // The request has at least its minimum, which may suffice, so stop waiting for other groups to free more.
             Some(ReservationStatus::Enough)
         } else if bytes < required && now < until {
             Some(ReservationStatus::Pending)
@@ -169,39 +172,40 @@ impl Replica {
             Some(ReservationStatus::Enough)
         };
         reservation.reclaim_deadlines = if ask.needed == 0 {
-            // Keep the deadline for reclaiming memory while a group briefly withdraws its request. Otherwise two groups
-            // could take turns waiting forever.
+            // If a group withdraws its request for memory only briefly, do not restart the timeout of its wait.
+            // Otherwise two groups could take turns waiting, and neither would ever time out.
             wait.map(|(until, expires_at)| (until, expires_at.min(now + brief)))
         } else {
             (bytes < required && verdict != Some(ReservationStatus::Enough))
                 .then_some((until, now + timeout))
         };
-        let is_new = std::mem::replace(&mut reservation.last_answer, verdict) != verdict;
+        let is_new = std::mem::replace(&mut reservation.last_reported_status, verdict) != verdict;
         if reservation.is_pending() {
-            demand.needed = demand.needed.saturating_add(required.saturating_sub(bytes));
-            let optional = desired - required.max(bytes).min(desired);
+            demand.needed_bytes =
+                demand.needed_bytes.saturating_add(required.saturating_sub(bytes));
+            let optional = desired_bytes - required.max(bytes).min(desired_bytes);
             demand.wanted_bytes = demand.wanted_bytes.saturating_add(2 * optional);
         }
-        let (node, memory) = (reservation.node, core.config.memory_max);
+        let (node, memory_limit) = (reservation.node, core.config.memory_max);
         self.memory.reservations.update_bytes();
-        self.update_usage(core);
+        self.update_memory_usage(core);
         if verdict == Some(ReservationStatus::Pending) {
             let retry_at = now + core.config.heartbeat_interval;
             self.memory.schedule_check(&mut core.memory, self.group, retry_at);
         }
         let verdict = verdict.filter(|_| is_new)?;
-        Some((node, MemoryOffer { number: ask.number, bytes, verdict, memory }))
+        Some((node, MemoryOffer { number: ask.number, bytes, status: verdict, memory_limit }))
     }
 
     /// Ends the reservations that no entry can use any more.
     pub(super) fn expire_reservations(&mut self, core: &mut Core, now: Time) {
         let (applied, term) = self.last_applied_in_log();
-        let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
+        let Reservations { by_node, expiring_former_sizes, .. } = &mut self.memory.reservations;
         by_node.retain(|reservation| !reservation.has_expired(term));
         let mut next = None;
-        expiring.retain(|expiring| match expiring.until {
-            ReservationEnd::Applied(entry_term, index) => applied < index && term <= entry_term,
-            ReservationEnd::Time(at) => {
+        expiring_former_sizes.retain(|former| match former.until {
+            WhenEntryApplied(entry_term, index) => applied < index && term <= entry_term,
+            AtTime(at) => {
                 next = next.or((now < at).then_some(at));
                 now < at
             }
@@ -210,25 +214,26 @@ impl Replica {
             self.memory.schedule_check(&mut core.memory, self.group, at);
         }
         self.memory.reservations.update_bytes();
-        self.update_usage(core);
+        self.update_memory_usage(core);
     }
 
-    /// Asks the proposers whose reservations exceed the state's size to lower them.
+    /// Asks each leader that has more memory reserved here than the group's data uses to lower its reservation.
     pub(super) fn reclaim_reservations(&mut self, core: &mut Core, now: Time) {
         let (own, state) = (core.config.node, self.machine.bytes());
         let configuration = self.raft.configuration();
-        let Reservations { by_node, expiring, .. } = &mut self.memory.reservations;
+        let Reservations { by_node, expiring_former_sizes, .. } = &mut self.memory.reservations;
         let is_reachable =
             |node| node == own || core.peers.is_up(node) && configuration.is_member(node);
         let is_gone = |it: &mut Reservation| it.request.fence.is_none() && !is_reachable(it.node);
         for gone in by_node.extract_if(.., is_gone) {
-            let until = ReservationEnd::Time(now + core.config.heartbeat_interval);
-            expiring.push(ExpiringReservation { bytes: gone.bytes, until });
+            let until = AtTime(now + core.config.heartbeat_interval);
+            expiring_former_sizes.push(ExpiringReservation { bytes: gone.bytes, until });
         }
-        // Only the group that has waited longest keeps its memory reservation. Otherwise each could hold too small a part.
+        // Take back unused reserved memory, except from the group that has waited longest. Otherwise several groups
+        // could each hold part of what they need, and none could proceed.
         let memory = &core.memory;
         let is_first = memory.waiting_groups.first() == Some(&self.group)
-            && !memory.share.allotment.has_lower_priority;
+            && !memory.share.assigned.must_yield_to_other_core;
         let idle = by_node.iter().filter(|it| it.bytes > state && !(is_first && it.is_pending()));
         for node in idle.map(|reservation| reservation.node).collect::<Vec<_>>() {
             self.send_memory_message(core, now, node, MemoryMessage::Reclaim);
@@ -237,7 +242,7 @@ impl Replica {
     }
 }
 
-/// Requests eviction for a memory request that exceeds the available state size `can_have`, or else refuses it.
+/// Starts evicting keys, or else refuses, when a group asks to grow beyond the `can_have` bytes available to it.
 fn evict_or_refuse(
     core: &mut Core,
     now: Time,
@@ -245,7 +250,8 @@ fn evict_or_refuse(
     can_have: u64,
 ) -> ReservationStatus {
     let [needs, missing] = [ask.size, can_have].map(|size| ask.least.saturating_sub(size));
-    // Do not reject a command that is not known to lack memory yet: its retry may finish, and then justify eviction.
+    // Despite `no_eviction`, do not reject the command while no memory is known to be missing. Its retry may finish,
+    // and so show that evicting keys for it is worthwhile.
     let may_evict = !ask.no_eviction || missing == 0;
     may_evict.then(|| core.request_eviction(now, needs, missing)).flatten().unwrap_or_else(|| {
         core.record_memory_refusal(ask.needed.saturating_sub(ask.size));
@@ -253,16 +259,16 @@ fn evict_or_refuse(
     })
 }
 
-fn target_sizes(request: &ReserveRequest, limit: u64, core: &Core) -> ReservationTarget {
-    let desired = request.desired.max(request.needed).min(limit);
-    let free = limit.saturating_sub(request.size);
-    let required = if request.least <= limit {
-        request.needed.min(limit)
+fn reservation_target_sizes(ask: &ReserveRequest, limit: u64, core: &Core) -> ReservationTarget {
+    let desired_bytes = ask.desired.max(ask.needed).min(limit);
+    let free = limit.saturating_sub(ask.size);
+    let required_bytes = if ask.least <= limit {
+        ask.needed.min(limit)
     } else if free < core.config.memory_max / NEARLY_FULL_DIVISOR {
         0
     } else {
-        // The large command cannot fit, but reserve a little so that the group's smaller commands still succeed.
-        (request.size + free / (4 * core.memory.node_replicas())).min(desired)
+        // The requested minimum does not fit. Still reserve a little, so that the group's smaller commands succeed.
+        (ask.size + free / (4 * core.memory.node_replica_count())).min(desired_bytes)
     };
-    ReservationTarget { required, desired }
+    ReservationTarget { required_bytes, desired_bytes }
 }

@@ -1,26 +1,29 @@
-//! The sending end of a lane: its replica has no state machine, and forwards committed entries to the group's core.
+//! Forwards the committed entries of a multi-leader group's extra log (a lane) to the core with the state machine.
 //!
-//! The lane is a Raft group like any other. Its snapshots are small: they only record where the log continues. They
-//! never reach further than a durable snapshot of the state, so that snapshot covers every entry that the log drops.
+//! A lane is an ordinary Raft group without a state machine, so its snapshots only record where its log continues. They
+//! never go beyond the state machine's durable snapshot, which therefore covers every entry that the log drops.
 
 use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Time, WallTime};
 use sunstar_placement::ShardMap;
 use sunstar_raft::ReadError;
 use sunstar_wire::client::Outcome;
 
-use super::lane_reader::{fail_waiters, handle_from_lane};
-use crate::effects::{CoreMessage, CoreSend};
+use super::lane_reader::{fail_waiters, handle_message_from_lane};
+use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::messages::lanes::{
-    FromLane, LaneBody, LaneEntry, LaneMessage, LaneReport, LaneRole, ToLane,
+    LaneEntry, LaneMessage, LaneMessageBody, LaneReport, LaneRole, MessageFromLane, MessageToLane,
 };
 use crate::replica::Replica;
-use crate::state::merging::endpoints::Subscription;
+use crate::state::merging::endpoints::LogEntrySubscription::{
+    CommittedEntries, NoEntriesWanted, Unknown,
+};
 
-/// The approximate limit on the bytes of entries that a lane forwards per event-loop turn.
-const BYTES_PER_TURN: usize = 4 << 20;
+/// Roughly the most bytes that one log of a multi-leader group sends to the state machine per event-loop turn.
+const FORWARD_BYTES_PER_TURN: usize = 4 << 20;
 
-/// How long a lane with a full log waits for a snapshot of the state, before its entries are copied forward instead.
+/// How long a multi-leader group's extra log (lane) waits for a snapshot to free disk space. After that, its old
+/// entries are rewritten to a newer segment instead.
 const SNAPSHOT_TIMEOUT: Micros = Micros::from_secs(10);
 
 impl Replica {
@@ -36,12 +39,12 @@ impl Replica {
         LaneReport { last_timestamp: self.raft.last_timestamp(), role, receives_all_entries }
     }
 
-    /// Starts the read-index rounds that the state machine requested from this lane, if a leader is available.
+    /// Starts the Raft read-index requests that the group's state machine sent to this extra log, if it has a leader.
     fn start_lane_reads(&mut self, now: Time) {
         let awaits = self.awaits_leader();
         let Some(sender) = &mut self.lanes.sender else { return };
         for round in std::mem::take(&mut sender.pending_reads) {
-            match self.raft.read(now, round, &mut self.output) {
+            match self.raft.read(now, round, &mut self.raft_output) {
                 Ok(()) => {}
                 Err(ReadError::NoLeader) if !awaits => sender.finished_reads.push((round, None)),
                 // Retry later: this replica runs again when a leader is elected or commits its first entry.
@@ -50,115 +53,129 @@ impl Replica {
         }
     }
 
-    /// Whether a lane's replica has something to report to its group's state machine.
+    /// Whether this replica of a group's extra Raft log (lane) has anything to send to the group's state machine.
     pub(super) fn has_lane_updates(&self, own: NodeId) -> bool {
         let Some(sender) = &self.lanes.sender else { return false };
         let behind = match sender.subscription {
-            Subscription::Entries { next_index, .. } => next_index <= self.raft.applied_index(),
-            Subscription::NoEntries => !self.is_quiescent(),
-            Subscription::Unknown => false,
+            CommittedEntries { next_index, .. } => next_index <= self.raft.applied_index(),
+            NoEntriesWanted => !self.is_quiescent(),
+            Unknown => false,
         };
         let asks = !(sender.finished_reads.is_empty() && sender.pending_reads.is_empty());
         behind || asks || sender.last_report != Some(self.lane_report(own))
     }
 }
 
-fn send_to_state(host: &mut Host, now: Time, lane: GroupId, body: FromLane<Bytes>) {
-    let (own, smp) = (host.core.config.core, host.core.config.smp);
-    let to = ShardMap::home_core(lane.base(), smp);
+fn send_to_state_machine(host: &mut Host, now: Time, lane: GroupId, body: MessageFromLane<Bytes>) {
+    let (own, smp) = (host.core.config.core, host.core.config.core_count);
+    let to = ShardMap::core_of_group(lane.base(), smp);
     if to == own {
-        return handle_from_lane(host, now, lane, body);
+        return handle_message_from_lane(host, now, lane, body);
     }
-    let body = Box::new(LaneMessage(LaneBody::FromLane(body.into_remote(own, to))));
-    host.core.mesh_sends.push(CoreSend { to, message: CoreMessage::LaneTraffic { lane, body } });
+    let body = Box::new(LaneMessage(LaneMessageBody::FromLane(body.into_cross_core(own, to))));
+    host.core.send_to_core(to, CoreMessage::LaneTraffic { lane, body });
 }
 
-pub(super) fn handle_message_to_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
-    let Some(i) = host.index_of(lane) else { return fail_for_absent_lane(host, now, lane, body) };
-    if let ToLane::Commands(_, time) = body {
-        host.replicas[i].time.advance_log_time(now, time);
+pub(super) fn handle_message_to_lane(
+    host: &mut Host,
+    now: Time,
+    lane: GroupId,
+    body: MessageToLane,
+) {
+    let Some(i) = host.index_of(lane) else {
+        return fail_request_without_replica(host, now, lane, body);
+    };
+    if let MessageToLane::ProposeCommands(_, time) = body {
+        host.replicas[i].clock_state.advance_log_time(now, time);
     }
     let wall = host.log_time(i, now);
     let sender = host.replicas[i].lanes.sender.as_mut().expect("only lanes are told");
     match body {
-        ToLane::Subscribe { request, next_index } => {
-            let entries = |next_index| Subscription::Entries { request, next_index };
-            sender.subscription = next_index.map_or(Subscription::NoEntries, entries);
+        MessageToLane::SubscribeToEntries { request_id, next_index } => {
+            let entries = |next_index| CommittedEntries { request_id, next_index };
+            sender.subscription = next_index.map_or(NoEntriesWanted, entries);
             sender.is_apply_backlogged = false;
         }
-        ToLane::SnapshotDurable(meta) => {
-            sender.skippable_index = sender.skippable_index.max(meta.index);
+        MessageToLane::SnapshotDurable(meta) => {
+            sender.state_includes_up_to = sender.state_includes_up_to.max(meta.index);
             sender.last_snapshot = *meta;
             sender.snapshot_requested_at = None;
         }
-        ToLane::AllowLogSkip { upto } => sender.skippable_index = sender.skippable_index.max(upto),
-        ToLane::AdvanceTimestamp(stamp) => {
-            sender.target_timestamp = sender.target_timestamp.max(stamp);
+        MessageToLane::AllowLogSkip { last_skipped_index } => {
+            sender.state_includes_up_to = sender.state_includes_up_to.max(last_skipped_index);
+        }
+        MessageToLane::AdvanceTimestamp(stamp) => {
+            sender.timestamp_to_catch_up_to = sender.timestamp_to_catch_up_to.max(stamp);
             sender.clock.follow(wall, stamp);
         }
-        ToLane::Commands(proposal, _) => return host.queue_lane_commands(i, proposal),
-        ToLane::Backpressure(is_saturated) => sender.is_apply_backlogged = is_saturated,
-        ToLane::ReadIndex { round } => sender.pending_reads.push(round),
+        MessageToLane::ProposeCommands(proposal, _) => {
+            return host.queue_lane_commands(i, proposal);
+        }
+        MessageToLane::Backpressure(is_saturated) => sender.is_apply_backlogged = is_saturated,
+        MessageToLane::RequestReadIndex { request_id: round } => sender.pending_reads.push(round),
     }
     host.merge_queues.schedule_flush(i);
 }
 
 /// Fails the commands or read-index request sent to a lane without a replica here, so that no client keeps waiting.
-fn fail_for_absent_lane(host: &mut Host, now: Time, lane: GroupId, body: ToLane) {
+fn fail_request_without_replica(host: &mut Host, now: Time, lane: GroupId, body: MessageToLane) {
     match body {
-        ToLane::Commands(proposal, _) => {
+        MessageToLane::ProposeCommands(proposal, _) => {
             fail_waiters(&mut host.core, lane, &proposal.waiters, Outcome::NotLeader);
         }
-        ToLane::ReadIndex { round } => {
-            send_to_state(host, now, lane, FromLane::ReadIndex { round, index: None });
+        MessageToLane::RequestReadIndex { request_id } => {
+            let failure = MessageFromLane::ReadIndex { request_id, index: None };
+            send_to_state_machine(host, now, lane, failure);
         }
         _ => {}
     }
 }
 
-/// Advances a secondary lane's log to the timestamp of its group's other logs, and sends its new entries and status to
-/// the state machine. Returns whether its replica has effects to perform.
+/// Serves one of a multi-leader group's extra logs (a lane): advances it to the other logs' timestamp, and sends its
+/// new entries and status to the state machine. Returns whether its replica has Raft output to process.
 pub(super) fn flush_lane(host: &mut Host, now: Time, i: usize) -> bool {
     let (own, lane) = (host.core.config.node, host.replicas[i].group);
     if !host.replicas[i].is_hosted() {
         return false;
     }
-    let up_to = host.replicas[i].lanes.sender.as_ref().expect("a lane has one").target_timestamp;
-    advance_timestamp(host, now, i, up_to);
+    let up_to =
+        host.replicas[i].lanes.sender.as_ref().expect("a lane has one").timestamp_to_catch_up_to;
+    propose_timestamp_entry(host, now, i, up_to);
     host.replicas[i].start_lane_reads(now);
-    forward_entries(host, now, i);
+    send_committed_entries(host, now, i);
     let replica = &mut host.replicas[i];
     let (report, sender) = (replica.lane_report(own), replica.lanes.sender.as_mut());
     let sender = sender.expect("a lane has one");
     let is_new = sender.last_report.replace(report) != Some(report);
-    for (round, index) in std::mem::take(&mut sender.finished_reads) {
-        send_to_state(host, now, lane, FromLane::ReadIndex { round, index });
+    for (request_id, index) in std::mem::take(&mut sender.finished_reads) {
+        send_to_state_machine(host, now, lane, MessageFromLane::ReadIndex { request_id, index });
     }
     if is_new {
-        send_to_state(host, now, lane, FromLane::Report(report));
+        send_to_state_machine(host, now, lane, MessageFromLane::Report(report));
     }
-    !host.replicas[i].output.is_empty()
+    !host.replicas[i].raft_output.is_empty()
 }
 
-/// Sends a lane's committed entries to the state machine, up to `BYTES_PER_TURN`.
-fn forward_entries(host: &mut Host, now: Time, i: usize) {
+/// Sends a lane's committed entries to the state machine, up to `FORWARD_BYTES_PER_TURN`.
+fn send_committed_entries(host: &mut Host, now: Time, i: usize) {
     let replica = &mut host.replicas[i];
     let (lane, applied) = (replica.group, replica.raft.applied_index());
     let sender = replica.lanes.sender.as_mut().expect("a lane has one");
-    if sender.subscription == Subscription::NoEntries {
-        // This node has no state machine for the group, so the requests can never be answered.
+    if sender.subscription == NoEntriesWanted {
+        // This node stores the log but does not apply it, so it can never compute the replies.
         return replica.refuse_all_requests(&mut host.core);
     }
-    let Subscription::Entries { request, next_index } = sender.subscription else { return };
+    let CommittedEntries { request_id, next_index } = sender.subscription else { return };
     if next_index > applied {
         return;
     }
     let Some(entries) = replica.raft.entries_between(next_index.previous(), applied) else {
-        sender.subscription = Subscription::Unknown;
-        let first_index = replica.raft.first_index();
-        return send_to_state(host, now, lane, FromLane::Compacted { request, first_index });
+        sender.subscription = Unknown;
+        let first_log_index = replica.raft.first_index();
+        let compacted = MessageFromLane::EntriesCompacted { request_id, first_log_index };
+        return send_to_state_machine(host, now, lane, compacted);
     };
-    let mut left = BYTES_PER_TURN;
+    let mut left = FORWARD_BYTES_PER_TURN;
     let fits = |entry: &&sunstar_raft::Entry| {
         let fits = left > 0;
         left = left.saturating_sub(entry.cost());
@@ -171,32 +188,35 @@ fn forward_entries(host: &mut Host, now: Time, i: usize) {
     }
     let next_index = next_index.plus(entries.len() as u64);
     replica.lanes.sender.as_mut().expect("a lane has one").subscription =
-        Subscription::Entries { request, next_index };
-    send_to_state(host, now, lane, FromLane::Entries { request, entries });
+        CommittedEntries { request_id, next_index };
+    let committed = MessageFromLane::CommittedEntries { request_id, entries };
+    send_to_state_machine(host, now, lane, committed);
     if next_index <= applied {
         host.merge_queues.schedule_flush(i);
     }
 }
 
-/// The timestamp for the next entry of a lane's log.
+/// Returns the timestamp for the next entry in one of a multi-leader group's Raft logs (lanes).
 pub(super) fn next_lane_timestamp(host: &Host, i: usize, wall: WallTime) -> WallTime {
     host.replicas[i].lanes.sender.as_ref().map_or(wall, |sender| sender.clock.read(wall))
 }
 
-/// Whether a replica's log may skip to `index`. A secondary lane may skip only if the state machine includes that
-/// entry. If that is not known here, the state machine is asked, and the leader offers the position again later.
+/// Whether a lagging replica may skip its log ahead to `index`. A multi-leader group's extra log (secondary lane) may
+/// do so only if the group's state machine already includes that entry. If that is unknown, this asks the state machine
+/// and returns false; the leader retries later.
 pub(crate) fn may_skip_log_to(host: &mut Host, now: Time, i: usize, index: Index) -> bool {
     let lane = host.replicas[i].group;
-    let may_skip =
-        host.replicas[i].lanes.sender.as_ref().is_none_or(|sender| sender.skippable_index >= index);
+    let sender = host.replicas[i].lanes.sender.as_ref();
+    let may_skip = sender.is_none_or(|sender| sender.state_includes_up_to >= index);
     if !may_skip {
-        send_to_state(host, now, lane, FromLane::LogSkipRequest { upto: index });
+        let request = MessageFromLane::RequestLogSkip { last_skipped_index: index };
+        send_to_state_machine(host, now, lane, request);
     }
     may_skip
 }
 
-/// Requests a snapshot of the state, so that a lane's applied entries can be dropped from a full log. Returns whether
-/// to wait for that snapshot.
+/// Asks the state machine for a snapshot, so that one of its group's extra Raft logs (a lane), which is full, can be
+/// compacted. Returns whether to wait for that snapshot.
 pub(crate) fn request_state_snapshot(host: &mut Host, now: Time, i: usize) -> bool {
     let lane = host.replicas[i].group;
     let Some(sender) = &mut host.replicas[i].lanes.sender else { return false };
@@ -205,24 +225,25 @@ pub(crate) fn request_state_snapshot(host: &mut Host, now: Time, i: usize) -> bo
         return true;
     }
     sender.snapshot_requested_at = Some(now);
-    send_to_state(host, now, lane, FromLane::LogFull);
+    send_to_state_machine(host, now, lane, MessageFromLane::LogFull);
     is_first
 }
 
-/// Tells the group's state machine that a lane's replica has left this node.
+/// Tells a multi-leader group's state machine that this node no longer has one of its extra Raft logs (`lane`).
 pub(crate) fn report_lane_removed(host: &mut Host, now: Time, lane: GroupId) {
     if lane.lane() > 0 {
-        send_to_state(host, now, lane, FromLane::Removed);
+        send_to_state_machine(host, now, lane, MessageFromLane::ReplicaRemoved);
     }
 }
 
 /// Proposes an empty entry at timestamp `stamp`, so that the group's other logs need not wait for this one.
-pub(super) fn advance_timestamp(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
-    // The whole group stalls without this entry, so it may use all log space except that kept for terms and votes.
-    let may_write = !host.core.persistence.is_reserve_low();
-    let Replica { raft, output, .. } = &mut host.replicas[i];
+pub(super) fn propose_timestamp_entry(host: &mut Host, now: Time, i: usize, stamp: WallTime) {
+    // Merging the group's logs stalls until this log has an entry at `stamp`. So write one even on a full disk, unless
+    // only the space kept for terms and votes is left.
+    let may_write = !host.core.persistence.is_disk_reserve_low();
+    let Replica { raft, raft_output, .. } = &mut host.replicas[i];
     if may_write && stamp > raft.last_timestamp() {
-        // Ignore a failure: if this replica is not leading or is handing over, the next leader appends the entry.
-        let _ = raft.propose(now, stamp, Bytes::default(), output);
+        // Ignore a failure: if this replica is no leader or is transferring leadership, the next leader does this.
+        let _ = raft.propose(now, stamp, Bytes::default(), raft_output);
     }
 }

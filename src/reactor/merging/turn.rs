@@ -6,33 +6,33 @@ use sunstar_merge::{Content, Entry, Merged, Refusal};
 use sunstar_raft::{self as raft, EntryKind};
 
 use super::lane_reader::{
-    fail_unmerged, handle_from_lane, query_lane, send_to_lane, update_lanes,
-    update_lanes_without_state,
+    advance_lane_timestamps_only, fail_unmerged_requests, handle_message_from_lane, query_lane,
+    request_next_lane_entries, send_to_lane,
 };
 use super::lane_sender::{
-    advance_timestamp, flush_lane, handle_message_to_lane, next_lane_timestamp,
+    flush_lane, handle_message_to_lane, next_lane_timestamp, propose_timestamp_entry,
 };
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::messages::lanes::{LaneBody, LaneMessage, LaneRole, ToLane};
+use crate::messages::lanes::{LaneMessage, LaneMessageBody, LaneRole, MessageToLane};
 use crate::messages::requests::Waiter;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty_entry;
-use crate::state::merging::endpoints::{LaneReader, Readers};
-use crate::state::merging::{LaneState, Merger, to_merge_entry};
+use crate::state::merging::endpoints::LaneReaders;
+use crate::state::merging::{LaneMerger, MultiLeaderState, to_merge_entry};
 
-/// The approximate bytes of entries that a multi-leader group applies at once; the same as for an ordinary group.
+/// About how many bytes of entries a multi-leader group applies at once. Other groups use the same limit.
 const BYTES_PER_TURN: usize = 1 << 20;
 
-/// How often the lanes and state machines of one core exchange messages within an event-loop turn, so that a state's
-/// request is answered in the same turn.
+/// The rounds of messages between multi-leader groups' state machines and Raft logs per event-loop iteration. Several
+/// rounds let a request and its response on the same core complete in one iteration.
 const MESSAGE_ROUNDS_PER_TURN: usize = 3;
 
-/// If the multi-leader replica at `i` has new entries or status, schedules passing them to its state machine.
+/// In a multi-leader group, schedules passing replica `i`'s new entries and status to the group's state machine.
 pub(crate) fn schedule_merge(host: &mut Host, i: usize) {
     let replica = &host.replicas[i];
-    if replica.lanes.is_stateless() {
+    if replica.lanes.has_no_state_machine() {
         if replica.has_lane_updates(host.core.config.node) {
             host.merge_queues.schedule_flush(i);
         }
@@ -46,13 +46,15 @@ pub(crate) fn schedule_merge(host: &mut Host, i: usize) {
 
 pub(crate) fn handle_lane_message(host: &mut Host, now: Time, lane: GroupId, body: LaneMessage) {
     match body.0 {
-        LaneBody::FromLane(body) => handle_from_lane(host, now, lane, body.into_local()),
-        LaneBody::ToLane(body) => handle_message_to_lane(host, now, lane, body),
+        LaneMessageBody::FromLane(body) => {
+            handle_message_from_lane(host, now, lane, body.into_core_local());
+        }
+        LaneMessageBody::ToLane(body) => handle_message_to_lane(host, now, lane, body),
     }
 }
 
-/// Passes the new entries of multi-leader groups' logs to their state machines, and applies them in merged order.
-/// Returns whether any replica has effects to perform.
+/// For each multi-leader group, merges the new entries of its Raft logs into one order and applies them. Returns
+/// whether any replica now has output to process.
 pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
     let mut touched = false;
     for _ in 0..MESSAGE_ROUNDS_PER_TURN {
@@ -61,19 +63,19 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
         }
         for i in std::mem::take(&mut host.merge_queues.lanes_to_flush) {
             if flush_lane(host, now, i) {
-                host.touch(i);
+                host.schedule_replica(i);
                 touched = true;
             }
-            host.update_usage(i);
+            host.update_memory_usage(i);
         }
         for base in std::mem::take(&mut host.merge_queues.groups_to_merge) {
             let mut readers = host.merge_queues.lane_readers.remove(&base).unwrap_or_default();
             let has_merger = |&i: &usize| host.replicas[i].lanes.merger.is_some();
             if let Some(i) = host.index_of(base).filter(has_merger) {
-                touched |= merge_group(host, now, i, &mut readers);
-                host.update_usage(i);
+                touched |= merge_and_apply_group(host, now, i, &mut readers);
+                host.update_memory_usage(i);
             } else {
-                update_lanes_without_state(host, base, &mut readers);
+                advance_lane_timestamps_only(host, base, &mut readers);
             }
             if !readers.is_empty() {
                 host.merge_queues.lane_readers.insert(base, readers);
@@ -86,13 +88,13 @@ pub(crate) fn merge_lanes(host: &mut Host, now: Time) -> bool {
 
 /// Delivers the messages from state machines to their groups' extra Raft logs (lanes), if both are on this core.
 fn deliver_to_local_lanes(host: &mut Host, now: Time) {
-    while let Some((lane, body)) = host.merge_queues.local_messages.pop_front() {
+    while let Some((lane, body)) = host.merge_queues.same_core_messages.pop_front() {
         handle_message_to_lane(host, now, lane, body);
     }
 }
 
-/// Returns the secondary lane that accepts this node's commands and reads for a group; `None` for the first lane. It is
-/// the lowest one led here, so that a client's requests stay in order.
+/// Chooses which of a multi-leader group's Raft logs (lanes) gets this node's commands and reads; `None` means lane 0.
+/// Always picks the lowest-numbered one that this node leads, so that a client's requests stay in order.
 pub(crate) fn lane_for_requests(host: &Host, base: usize) -> Option<GroupId> {
     let replica = &host.replicas[base];
     let merger = replica.lanes.merger.as_ref()?;
@@ -100,36 +102,36 @@ pub(crate) fn lane_for_requests(host: &Host, base: usize) -> Option<GroupId> {
     merger.lane_for_requests(replica, readers)
 }
 
-/// Checks that a group can accept `bytes` more of commands through `lane`, or through its first lane if `None`.
+/// Checks that a multi-leader group can accept `bytes` more of commands in its Raft log `lane` (`None`: the first).
 ///
 /// # Errors
-/// If too many entries wait for another lane that has stalled.
+/// If too many entries cannot be applied because another of its logs has stalled.
 pub(crate) fn admit_commands(
     host: &Host,
     base: usize,
     lane: Option<GroupId>,
     bytes: usize,
 ) -> Result<(), Refusal> {
-    let Replica { lanes: LaneState { merger, .. }, group, .. } = &host.replicas[base];
+    let Replica { lanes: MultiLeaderState { merger, .. }, group, .. } = &host.replicas[base];
     let lane = lane.unwrap_or(*group);
     merger.as_ref().map_or(Ok(()), |merger| merger.merge.admit(lane, bytes))
 }
 
-/// Forwards each group's queued commands to the secondary lane that accepts them, if there is one.
+/// Passes each multi-leader group's queued commands to the extra Raft log (lane) that will propose them, if any.
 pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
     if host.merge_queues.lane_readers.is_empty() {
         return;
     }
     for i in std::mem::take(&mut host.proposal_queue) {
         if let Some(lane) = lane_for_requests(host, i)
-            && host.replicas[i].prepare_size_limit(&mut host.core, now)
+            && host.replicas[i].reserve_for_queued_commands(&mut host.core, now)
         {
             let time = host.log_time(i, now);
             while let Some(mut proposal) = host.replicas[i].requests.queue.pop() {
                 host.replicas[i].append_size_limit(&host.core, now, &mut proposal.payload);
-                send_to_lane(host, lane, ToLane::Commands(proposal, time));
+                send_to_lane(host, lane, MessageToLane::ProposeCommands(proposal, time));
             }
-            host.update_usage(i);
+            host.update_memory_usage(i);
         }
         if host.replicas[i].has_queued_proposals() {
             host.proposal_queue.push(i);
@@ -139,7 +141,7 @@ pub(crate) fn forward_to_lanes(host: &mut Host, now: Time) {
 }
 
 /// The timestamp for the next entry of a replica's log.
-pub(crate) fn next_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
+pub(crate) fn next_entry_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
     let (wall, replica) = (host.log_time(i, now), &host.replicas[i]);
     match &replica.lanes.merger {
         Some(merger) => merger.merge.stamp(wall, replica.raft.last_timestamp()),
@@ -149,7 +151,12 @@ pub(crate) fn next_timestamp(host: &mut Host, i: usize, now: Time) -> WallTime {
 
 /// Merges and applies a group's new entries, answers its reads and updates its lanes. Returns
 /// whether the replica has effects to perform.
-fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -> bool {
+fn merge_and_apply_group(
+    host: &mut Host,
+    now: Time,
+    base: usize,
+    readers: &mut LaneReaders,
+) -> bool {
     let wall = host.log_time(base, now);
     let mut merger = host.replicas[base].lanes.merger.take().expect("looked at before");
     let whole = merger.feed_first_lane(wall, &host.replicas[base]);
@@ -161,10 +168,10 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     let (group, is_quarantined) = (replica.group, replica.is_quarantined());
     let last_merged = merger.merge.point(group).map_or(Index::ZERO, |point| point.index);
     replica.fail_proposed_upto(&mut host.core, last_merged);
-    fail_unmerged(&mut host.core, &merger, readers, is_quarantined);
+    fail_unmerged_requests(&mut host.core, &merger, readers, is_quarantined);
     let before = merger.merge.index();
-    let was_awaited = host.replicas[base].time.expirer.has_waiting_read;
-    let answer = |replica: &mut Replica, core: &mut Core, merger: &Merger| {
+    let was_awaited = host.replicas[base].clock_state.expirer.has_read_awaiting_expiry;
+    let answer = |replica: &mut Replica, core: &mut Core, merger: &LaneMerger| {
         replica.answer_confirmed_reads(core, wall, |lane, index| {
             matches!(merger.merge.read_index(lane.unwrap_or(group), index), Ok(Some(_)))
         })
@@ -172,70 +179,70 @@ fn merge_group(host: &mut Host, now: Time, base: usize, readers: &mut Readers) -
     let replica = &mut host.replicas[base];
     replica.machine.begin_time_slice();
     replica.answer_reads_first(&mut host.core, |it, core| _ = answer(it, core, &merger));
-    let has_more = apply_merged(host, base, &mut merger, readers, now, wall);
+    let has_more = apply_merged_entries(host, base, &mut merger, readers, now, wall);
     if answer(&mut host.replicas[base], &mut host.core, &merger) || has_more {
         host.merge_queues.groups_to_merge.insert(group);
     }
     merger.is_apply_backlogged =
         has_more && matches!(merger.merge.admit(group, 0), Err(Refusal::Stalled { .. }));
-    let has_gap = update_lanes(host, &mut merger, readers) || !whole;
+    let has_gap = request_next_lane_entries(host, &mut merger, readers) || !whole;
     start_read_round(host, now, base, &merger, readers);
     let last = host.replicas[base].raft.last_timestamp();
     if let Some(stamp) = merger.merge.wanted(group, last) {
-        advance_timestamp(host, now, base, stamp);
+        propose_timestamp_entry(host, now, base, stamp);
     }
     let replica = &mut host.replicas[base];
     let mut touched = merger.merge.index() > before
-        || !replica.output.is_empty()
+        || !replica.raft_output.is_empty()
         || replica.machine.is_suspended()
-        || replica.time.expirer.has_waiting_read && !was_awaited;
+        || replica.clock_state.expirer.has_read_awaiting_expiry && !was_awaited;
     replica.lanes.merger = Some(merger);
     if has_gap && !is_quarantined {
-        replica.quarantine_for_gap(&mut host.core, now);
+        replica.quarantine_for_log_gap(&mut host.core, now);
         touched = true;
     }
     if touched {
-        host.touch(base);
+        host.schedule_replica(base);
     }
     touched
 }
 
 /// Applies a multi-leader group's entries in merged order, up to the turn's limit. Returns whether more may remain.
-fn apply_merged(
+fn apply_merged_entries(
     host: &mut Host,
     base: usize,
-    merger: &mut Merger,
-    readers: &mut Readers,
+    merger: &mut LaneMerger,
+    readers: &mut LaneReaders,
     now: Time,
     wall: WallTime,
 ) -> bool {
     let replica = &mut host.replicas[base];
     let mut left = BYTES_PER_TURN;
     while left > 0 && replica.may_apply_or_read(&host.core) {
-        if !replica.may_merge(&mut host.core, now, merger.next_command_payload()) {
+        if !replica.has_memory_to_merge(&mut host.core, now, merger.next_command_payload()) {
             return false;
         }
         let Some(next) = merger.merge.take_merged(wall) else { return false };
-        merger.scaled_mean_wait =
-            merger.scaled_mean_wait - merger.scaled_mean_wait / 16 + next.waited.0;
+        merger.mean_merge_wait_us_x16 =
+            merger.mean_merge_wait_us_x16 - merger.mean_merge_wait_us_x16 / 16 + next.waited.0;
         let Entry { index, term, .. } = next.entry;
         left = left.saturating_sub(next.entry.cost());
         let waiting = match readers.get_mut(&next.lane) {
-            Some(reader) => reader.take_waiters(index),
+            Some(reader) => reader.take_entry_waiters(index),
             None => replica.take_entry_waiters(&mut host.core, term, index),
         };
-        replica.apply_merged(&mut host.core, next, waiting);
+        replica.apply_merged_entry(&mut host.core, next, waiting);
     }
     true
 }
 
-/// Starts a read-index round if reads are waiting, in the lane that is led here or else in the first lane.
+/// Requests a read index for waiting reads, from the group's Raft log that this node leads, or else its main log.
 fn start_read_round(
     host: &mut Host,
     now: Time,
     base: usize,
-    merger: &Merger,
-    readers: &mut Readers,
+    merger: &LaneMerger,
+    readers: &mut LaneReaders,
 ) {
     let replica = &mut host.replicas[base];
     let lane = merger.lane_for_requests(replica, readers);
@@ -248,7 +255,7 @@ fn start_read_round(
 }
 
 /// Starts a snapshot of a multi-leader group's state machine, if one of its logs needs that to be compacted.
-pub(crate) fn snapshot_for_lanes(host: &mut Host, effects: &mut Effects) {
+pub(crate) fn snapshot_to_compact_lanes(host: &mut Host, effects: &mut Effects) {
     for group in host.merge_queues.snapshot_requests.clone() {
         let state = host.index_of(group);
         if state.is_some_and(|i| !host.may_snapshot(i) || host.replicas[i].machine.is_suspended()) {
@@ -261,7 +268,7 @@ pub(crate) fn snapshot_for_lanes(host: &mut Host, effects: &mut Effects) {
     }
 }
 
-impl Merger {
+impl LaneMerger {
     /// Queues the newly committed entries of the group's first log for merging with its other logs. Returns false if a
     /// needed entry is no longer available.
     fn feed_first_lane(&mut self, wall: WallTime, own: &Replica) -> bool {
@@ -279,19 +286,19 @@ impl Merger {
         true
     }
 
-    /// Returns the extra Raft log of a multi-leader group that takes this node's client requests: see [`lane_for_requests`].
-    fn lane_for_requests(&self, own: &Replica, readers: &Readers) -> Option<GroupId> {
-        // After an outage, only the leader of the group's first log knows the current entry timestamp. A key written
-        // through another log before that is logged would have its TTL shortened by the length of the outage.
-        let lacks_time = !own.time.includes_outages() && own.machine.rules().counts_outages();
+    /// Chooses which of a multi-leader group's extra logs gets this node's client requests: see [`lane_for_requests`].
+    fn lane_for_requests(&self, own: &Replica, readers: &LaneReaders) -> Option<GroupId> {
+        // After an outage the group's clock must jump ahead by the downtime, which only the leader of its first Raft
+        // log knows. Use only that log until the jump is logged, or the jump would shorten the TTLs of newly written
+        // keys.
+        let lacks_time =
+            !own.clock_state.clock_includes_downtime() && own.machine.rules().counts_outages();
         if own.is_leader() || lacks_time {
             return None;
         }
         let lane_with_role = |role| {
-            let of = |(lane, reader): (&GroupId, &LaneReader)| {
-                (reader.last_report.role == role && self.merge.takes_part(*lane)).then_some(*lane)
-            };
-            readers.iter().find_map(of)
+            let with_role = readers.iter().filter(|(_, it)| it.last_report.role == role);
+            with_role.map(|(&lane, _)| lane).find(|&lane| self.merge.takes_part(lane))
         };
         let awaits = || lane_with_role(LaneRole::AwaitingLeader).filter(|_| !own.awaits_leader());
         lane_with_role(LaneRole::Leader).or_else(awaits)
@@ -309,9 +316,9 @@ impl Replica {
     }
 
     /// Applies the next entry in the merged order of a multi-leader group's logs.
-    fn apply_merged(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
+    fn apply_merged_entry(&mut self, core: &mut Core, merged: Merged, waiting: Vec<Waiter>) {
         let own_term = (merged.lane == self.group).then_some(merged.entry.term);
-        self.publisher.set_event_recording(&mut self.machine, &core.broker, own_term);
+        self.event_publisher.set_event_recording(&mut self.machine, &core.broker, own_term);
         let Merged { index, entry: Entry { term, timestamp, content, .. }, .. } = merged;
         // Each of a group's logs has its own terms. Take the maximum, as the state machine needs non-decreasing terms.
         let term = term.max(self.machine.applied().1);

@@ -30,8 +30,8 @@ pub enum GroupOperation {
         /// The learner to promote.
         node: NodeId,
     },
-    /// Make these nodes the voters in one change, once the new ones have caught up and a majority
-    /// of them can decide. Naming the present voters undoes a change that is still waiting.
+    /// Make these nodes the voters in one change, once the new ones have caught up and a majority of them can vote.
+    /// Passing the current voters cancels a change that is still pending.
     Set {
         /// The new voters, in any order.
         voters: Vec<NodeId>,
@@ -161,14 +161,14 @@ pub(crate) fn reconfigure_refusal(error: &ReconfigureError) -> GroupRefusal {
         ReconfigureError::NoChange => GroupError::NoChange,
         ReconfigureError::Invalid(_) => GroupError::Invalid,
     };
-    refusal(reason, error.to_string())
+    new_refusal(reason, error.to_string())
 }
 
-pub(crate) fn unknown_group(group: GroupId) -> GroupRefusal {
-    refusal(GroupError::UnknownGroup, format!("there is no {group}"))
+pub(crate) fn unknown_group_refusal(group: GroupId) -> GroupRefusal {
+    new_refusal(GroupError::UnknownGroup, format!("there is no {group}"))
 }
 
-pub(crate) fn refusal(reason: GroupError, message: impl Into<String>) -> GroupRefusal {
+pub(crate) fn new_refusal(reason: GroupError, message: impl Into<String>) -> GroupRefusal {
     let remedy = match reason {
         GroupError::UnknownGroup => "`sunstar ctl groups` lists the groups",
         GroupError::UnknownNode => "`sunstar ctl nodes` lists the nodes",

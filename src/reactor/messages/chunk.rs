@@ -4,9 +4,9 @@ use sunstar_base::{Index, Term};
 
 /// A chunk of a snapshot transfer. Chunks arrive in order.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Chunk<'a> {
+pub(crate) struct SnapshotChunk<'a> {
     /// Identifies the transfer.
-    pub transfer: u64,
+    pub transfer_id: u64,
     /// The last entry the snapshot covers, and its term.
     pub index: Index,
     pub term: Term,
@@ -19,7 +19,7 @@ pub(crate) struct Chunk<'a> {
 /// transfer up.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ChunkAck {
-    pub transfer: u64,
+    pub transfer_id: u64,
     pub next_offset: u64,
     pub failed: bool,
 }

@@ -7,71 +7,67 @@ use sunstar_raft::{self as raft, EntryKind, SnapshotMeta};
 
 use super::requests::{Proposal, Waiter};
 
-/// A message between a lane and its group's state machine, on its way to another core.
+/// A message between cores, from one of a multi-leader group's logs (lanes) to its state machine, or the reverse.
 #[derive(Debug)]
-pub struct LaneMessage(pub(crate) LaneBody);
+pub struct LaneMessage(pub(crate) LaneMessageBody);
 
 #[derive(Debug)]
-pub(crate) enum LaneBody {
-    FromLane(FromLane),
-    ToLane(ToLane),
+pub(crate) enum LaneMessageBody {
+    FromLane(MessageFromLane),
+    ToLane(MessageToLane),
 }
 
-/// A message from a lane to its group's state machine. `P`: an entry's payload, shared on one core and copied for another.
+/// A message from one of a multi-leader group's Raft logs (lanes) to the group's state machine. `P` is the type of
+/// entry payloads: a shared buffer within a core, or a copy between cores.
 #[derive(Debug)]
-pub(crate) enum FromLane<P = AlignedBuf> {
-    /// The lane's role and progress, sent whenever they change.
+pub(crate) enum MessageFromLane<P = AlignedBuf> {
+    /// The replica's Raft role and progress in this log (lane), sent whenever they change.
     Report(LaneReport),
     /// The next committed entries, in response to `request`.
-    Entries { request: u64, entries: Vec<LaneEntry<P>> },
-    /// The entries for `request` were compacted away. The log begins at `first_index`.
-    Compacted { request: u64, first_index: Index },
-    /// The lane's answer to read-index request `round`; `index` is `None` if no leader could be asked.
-    ReadIndex { round: u64, index: Option<Index> },
-    /// Asks whether the state machine includes all entries up to `upto`, so that the lane's log may skip them.
-    LogSkipRequest { upto: Index },
-    /// The lane's log is full, and needs a snapshot of the state to drop its applied entries.
+    CommittedEntries { request_id: u64, entries: Vec<LaneEntry<P>> },
+    /// The entries for `request_id` were compacted away. The log begins at `first_log_index`.
+    EntriesCompacted { request_id: u64, first_log_index: Index },
+    /// This log's Raft read index for `request_id`; `index` is `None` if no leader could be asked.
+    ReadIndex { request_id: u64, index: Option<Index> },
+    /// The sending Raft log asks to skip its entries up to `last_skipped_index`, which requires that the state machine has them.
+    RequestLogSkip { last_skipped_index: Index },
+    /// The sender's Raft log is full, and can drop its applied entries only once the state machine takes a snapshot.
     LogFull,
-    /// The lane's replica was removed from this node.
-    Removed,
+    /// This node no longer hosts the sending Raft log (lane) of the multi-leader group.
+    ReplicaRemoved,
 }
 
 /// A message from a group's state machine to one of its lanes.
 #[derive(Debug)]
-pub(crate) enum ToLane {
-    /// Requests the entries from `next_index` on; `None` if this node has no state machine for the group.
-    Subscribe {
-        request: u64,
-        next_index: Option<Index>,
-    },
-    /// A durable snapshot of the state machine covers the lane's log up to this position.
+pub(crate) enum MessageToLane {
+    /// Asks a Raft log for its committed entries from `next_index` on; `None` if no state machine here needs them.
+    SubscribeToEntries { request_id: u64, next_index: Option<Index> },
+    /// Tells one of a group's Raft logs that its entries up to this position are now in a snapshot on disk.
     SnapshotDurable(Box<SnapshotMeta>),
-    AllowLogSkip {
-        upto: Index,
-    },
-    /// Asks the lane's leader to append an entry with this timestamp, so as not to hold up the group's other logs.
+    /// Allows a Raft log to skip its entries up to this index, because no state machine here needs them.
+    AllowLogSkip { last_skipped_index: Index },
+    /// Asks the leader of one of the group's logs (a lane) to append an entry with this timestamp. The logs are merged
+    /// by timestamp, so an idle one would hold up the others.
     AdvanceTimestamp(WallTime),
-    /// Client commands for the lane to propose, with the current time on the group's clock for entry timestamps.
-    Commands(Proposal, WallTime),
-    /// Whether the state machine applies too slowly for the lane to take further commands from its leader.
+    /// Client commands to propose to this Raft log, and the group's current time, from which their timestamp is taken.
+    ProposeCommands(Proposal, WallTime),
+    /// Tells a Raft log to stop (`true`) or resume accepting commands from its leader, as the state machine lags.
     Backpressure(bool),
-    /// Requests a read index for the round of this number.
-    ReadIndex {
-        round: u64,
-    },
+    /// Asks this Raft log for a read index. `request_id` identifies the batch of reads that waits for it.
+    RequestReadIndex { request_id: u64 },
 }
 
-/// The Raft role and log progress that a secondary lane's replica reports to its group's state machine.
+/// The role and progress of one of a multi-leader group's extra Raft logs, as reported to the state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LaneReport {
     /// The timestamp of the last entry in the lane's log, committed or not.
     pub last_timestamp: WallTime,
     pub role: LaneRole,
-    /// Whether this node's replica of the lane is a healthy voter with a leader, and so receives every entry.
+    /// Whether this node is a healthy voter of this Raft log (lane) and knows its leader, and so gets every entry.
     pub receives_all_entries: bool,
 }
 
-/// The role of a lane's local replica, which decides whether it accepts commands.
+/// This node's Raft role in one log (lane) of a multi-leader group. It decides whether commands are accepted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LaneRole {
     #[default]
@@ -81,7 +77,7 @@ pub(crate) enum LaneRole {
     Leader,
 }
 
-/// A lane's committed entry, and the requests that await it on this node.
+/// A committed entry of one of a multi-leader group's logs, with the requests on this node that wait for it.
 #[derive(Debug)]
 pub(crate) struct LaneEntry<P> {
     pub index: Index,
@@ -104,62 +100,66 @@ impl LaneEntry<Bytes> {
     }
 }
 
-impl<P> FromLane<P> {
-    /// Maps each entry's payload with the closure `payload`, and updates its waiting clients with the closure `seen`.
+impl<P> MessageFromLane<P> {
+    /// Converts the payload of each log entry in this message by `payload`. `seen` may edit the clients awaiting each.
     fn map_payloads<Q>(
         self,
         payload: impl Fn(P) -> Q,
         seen: impl Fn(&mut Vec<Waiter>),
-    ) -> FromLane<Q> {
+    ) -> MessageFromLane<Q> {
         match self {
-            Self::Entries { request, entries } => {
+            Self::CommittedEntries { request_id, entries } => {
                 let entries = entries.into_iter().map(|mut entry| {
                     seen(&mut entry.waiters);
                     let LaneEntry { index, term, timestamp, kind, waiters, .. } = entry;
                     let payload = payload(entry.payload);
                     LaneEntry { index, term, timestamp, kind, payload, waiters }
                 });
-                FromLane::Entries { request, entries: entries.collect() }
+                MessageFromLane::CommittedEntries { request_id, entries: entries.collect() }
             }
-            Self::Report(report) => FromLane::Report(report),
-            Self::Compacted { request, first_index } => {
-                FromLane::Compacted { request, first_index }
+            Self::Report(report) => MessageFromLane::Report(report),
+            Self::EntriesCompacted { request_id, first_log_index } => {
+                MessageFromLane::EntriesCompacted { request_id, first_log_index }
             }
-            Self::ReadIndex { round, index } => FromLane::ReadIndex { round, index },
-            Self::LogSkipRequest { upto } => FromLane::LogSkipRequest { upto },
-            Self::LogFull => FromLane::LogFull,
-            Self::Removed => FromLane::Removed,
+            Self::ReadIndex { request_id, index } => {
+                MessageFromLane::ReadIndex { request_id, index }
+            }
+            Self::RequestLogSkip { last_skipped_index } => {
+                MessageFromLane::RequestLogSkip { last_skipped_index }
+            }
+            Self::LogFull => MessageFromLane::LogFull,
+            Self::ReplicaRemoved => MessageFromLane::ReplicaRemoved,
         }
     }
 }
 
-impl FromLane<Bytes> {
-    /// Prepares the message for sending from core `from` to core `to`: copies payloads and translates origins.
-    pub(crate) fn into_remote(self, from: CoreId, to: CoreId) -> FromLane {
+impl MessageFromLane<Bytes> {
+    /// Prepares the message to go from core `from` to `to`: copies payloads, and adapts its clients' reply addresses.
+    pub(crate) fn into_cross_core(self, from: CoreId, to: CoreId) -> MessageFromLane {
         let copy = |payload: Bytes| AlignedBuf::copy_of(&payload);
-        self.map_payloads(copy, |waiting| translate_origins(waiting, from, to))
+        self.map_payloads(copy, |waiting| rewrite_reply_addresses(waiting, from, to))
     }
 }
 
-impl FromLane {
+impl MessageFromLane {
     /// Converts a message from another core for use on this one.
-    pub(crate) fn into_local(self) -> FromLane<Bytes> {
+    pub(crate) fn into_core_local(self) -> MessageFromLane<Bytes> {
         self.map_payloads(Bytes::from, |_| {})
     }
 }
 
-impl ToLane {
+impl MessageToLane {
     /// Prepares the message for sending from core `from` to core `to`, by translating its requests' origins.
-    pub(crate) fn into_remote(mut self, from: CoreId, to: CoreId) -> Self {
-        if let Self::Commands(proposal, _) = &mut self {
-            translate_origins(&mut proposal.waiters, from, to);
+    pub(crate) fn into_cross_core(mut self, from: CoreId, to: CoreId) -> Self {
+        if let Self::ProposeCommands(proposal, _) = &mut self {
+            rewrite_reply_addresses(&mut proposal.waiters, from, to);
         }
         self
     }
 }
 
-/// Updates the reply addresses of requests that move from core `from` to core `to`: `None` means the local core.
-fn translate_origins(waiting: &mut [Waiter], from: CoreId, to: CoreId) {
+/// Updates each request's origin as it moves from core `from` to core `to`, since `None` means "this core".
+fn rewrite_reply_addresses(waiting: &mut [Waiter], from: CoreId, to: CoreId) {
     for Waiter { origin, .. } in waiting {
         origin.core = Some(origin.core.unwrap_or(from)).filter(|&core| core != to);
     }
@@ -170,12 +170,13 @@ fn translate_origins(waiting: &mut [Waiter], from: CoreId, to: CoreId) {
 pub struct LaneStatus {
     /// The ID of the lane.
     pub lane: GroupId,
-    /// The lane's leader, as far as is known here.
+    /// The leader of this Raft log (lane) of the group, if this node knows it.
     pub leader: Option<NodeId>,
     /// The timestamp up to which all of the lane's entries are known here, in µs since the Unix
     /// epoch.
     pub frontier_us: u64,
-    /// How far this log's `frontier_us` trails the group's latest appended timestamp, in µs; 0 if no entry waits.
+    /// How many µs this log (`frontier_us`) is behind the newest entry in any of the group's logs; 0 if no entry is
+    /// waiting to be merged.
     pub lag_us: u64,
     /// The number of this log's committed entries that cannot be applied until the group's other logs catch up.
     pub waiting: usize,
@@ -194,9 +195,9 @@ mod tests {
         for (core, seen) in [(None, Some(here)), (Some(remote), None), (Some(third), Some(third))] {
             let origin = ClientOrigin { core, connection: ConnectionId(5) };
             let mut waiting = [Waiter { origin, request: 9 }];
-            translate_origins(&mut waiting, here, remote);
+            rewrite_reply_addresses(&mut waiting, here, remote);
             assert_eq!(waiting[0].origin, ClientOrigin { core: seen, ..origin });
-            translate_origins(&mut waiting, remote, here);
+            rewrite_reply_addresses(&mut waiting, remote, here);
             assert_eq!(waiting[0].origin, origin, "and back");
         }
     }

@@ -10,7 +10,7 @@ use sunstar_placement::{
     PlanStatus, PolicyChange, PolicyOverrides, Refusal, check_zone,
 };
 
-use super::admin::{GroupError, GroupRefusal, refusal};
+use super::admin::{GroupError, GroupRefusal, new_refusal};
 
 /// A node's request to the shard master. Before cluster version 3, nodes exchange only a bare `PlacementOperation`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,17 +25,17 @@ pub enum MasterRequest {
     },
     /// Replace the user table. Answered with an empty `PlacementView` once the new table is enforced.
     SetUsers(UserTable),
-    /// Records the author of a manual group change. The group's leader reports the result, but may not be the node that
-    /// received the request.
+    /// Tells the shard master who asked for a manual change to a group. The change itself is reported by the group's
+    /// leader, which does not know the author if another node received the request.
     Attribute {
         /// The group being changed.
         group: GroupId,
         /// The administrator who requested the change.
         author: String,
-        /// Whether the group rejected the membership change, so that the earlier record of its author must be dropped.
+        /// Whether to forget who requested the membership change, because the group has since rejected it.
         is_withdrawn: bool,
     },
-    /// A node's recent load. Not logged; the response has only its `forecast` set.
+    /// Reports a node's recent load to the shard master, bypassing the Raft log. The response holds only a `forecast`.
     Report {
         /// The reporting node.
         node: NodeId,
@@ -88,7 +88,7 @@ pub enum PlacementOperation {
     },
     /// Move all slots into one group or, if they do not fit, into the fewest groups that fill the nodes evenly.
     Gather {
-        /// Whether the cluster may spread the slots again by itself.
+        /// Whether the cluster may later undo this concentration of slots automatically, by spreading them over all groups.
         #[serde(default)]
         auto: bool,
     },
@@ -169,7 +169,7 @@ pub enum PlacementOperation {
         /// The candidate nodes.
         nodes: Vec<NodeId>,
     },
-    /// Make a change that moves slots or replicas, even if that makes the cluster worse.
+    /// Carries out `change`, which moves slots or replicas, even if the shard master's safety check would reject it.
     Force {
         /// The operation to force.
         change: Box<PlacementOperation>,
@@ -187,7 +187,7 @@ pub struct PlacementView {
     pub meta: GroupPlacement,
     /// The groups that own slots or have given up all their slots, in ascending order.
     pub groups: Vec<GroupPlacement>,
-    /// What the latest epochs changed, if that was asked for; the latest last.
+    /// The recent shard map changes, oldest first. Empty unless the request asked for them.
     pub history: Vec<MapHistoryEntry>,
     /// The predicted gain of spreading the slots over more groups. Only in the response to a load report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -225,7 +225,7 @@ pub struct GroupPlacement {
     pub members_epoch: u64,
     /// The node that is to lead the group.
     pub preferred_leader: NodeId,
-    /// For a group with several leaders: the preferred leaders of its secondary lanes.
+    /// For a group with several Raft logs (lanes): the preferred leader of each log except the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_leaders: Vec<NodeId>,
     /// Whether the group is to give all its slots away.
@@ -272,8 +272,7 @@ impl GroupProgress {
         self.epoch >= epoch && self.arriving + self.leaving == 0
     }
 
-    /// Whether this report of a group is later than `other`: within an epoch, the slots in transit
-    /// only get fewer.
+    /// Whether this progress report is newer than `other`. With equal epochs, the newer has fewer slots left to move.
     pub(crate) fn is_later_than(&self, other: &Self) -> bool {
         let sort_key = |it: &Self| (it.epoch, it.members_epoch, Reverse(it.arriving + it.leaving));
         sort_key(self) > sort_key(other)
@@ -305,17 +304,14 @@ impl PlacementOperation {
 
     /// Whether the operation is a query, which changes nothing however often it is sent.
     pub const fn is_query(&self) -> bool {
+        use PlacementOperation as O;
         matches!(
             self,
-            Self::Query { .. }
-                | Self::History { .. }
-                | Self::Backups { change: None }
-                | Self::Fits { .. }
+            O::Query { .. } | O::History { .. } | O::Backups { change: None } | O::Fits { .. }
         )
     }
 
-    /// Whether the operation may move slots or replicas, so that the shard master checks whether it
-    /// would do harm.
+    /// Whether the operation may move slots or replicas. If so, the shard master first checks that it is safe.
     pub const fn moves_data(&self) -> bool {
         use PlacementOperation as O;
         matches!(
@@ -336,7 +332,7 @@ impl PlacementOperation {
 
     /// If `is_forced`, wraps an operation that moves data in `Force`, to override the shard master's admission check.
     #[must_use]
-    pub fn force_if(self, is_forced: bool) -> Self {
+    pub fn override_safety_check_if(self, is_forced: bool) -> Self {
         if is_forced && self.moves_data() { Self::Force { change: Box::new(self) } } else { self }
     }
 }
@@ -345,75 +341,67 @@ impl PlacementOperation {
 pub type PlacementAnswer = Result<PlacementView, GroupRefusal>;
 
 /// Converts an operation to a shard master command; `None` for a query. `incarnations` is sorted by node.
-pub(crate) fn to_command(
+pub(crate) fn to_shard_master_command(
     operation: &PlacementOperation,
     incarnations: &[(NodeId, Incarnation)],
 ) -> Result<Option<Command>, GroupRefusal> {
+    use PlacementOperation as O;
     Ok(Some(match operation {
-        PlacementOperation::Query { .. }
-        | PlacementOperation::History { .. }
-        | PlacementOperation::Fits { .. }
-        | PlacementOperation::Backups { change: None } => return Ok(None),
-        // `submit_request` unwraps every valid `Force`, so one that is still wrapped here is invalid.
-        PlacementOperation::Force { .. } => {
-            let message = "only a change that moves slots or replicas can be forced";
-            return Err(refusal(GroupError::Invalid, message));
+        O::Query { .. } | O::History { .. } | O::Fits { .. } | O::Backups { change: None } => {
+            return Ok(None);
         }
-        &PlacementOperation::Join { groups, lanes } => {
+        // `submit_request` has already unwrapped `Force` from every operation that can be forced, so this one cannot.
+        O::Force { .. } => {
+            let message = "only a change that moves slots or replicas can be forced";
+            return Err(new_refusal(GroupError::Invalid, message));
+        }
+        &O::Join { groups, lanes } => {
             Command::Join { groups, lanes, incarnations: incarnations.to_vec() }
         }
-        PlacementOperation::Leave { groups } => Command::Leave { groups: groups.clone() },
-        PlacementOperation::Move { slots, to } => {
-            Command::Move { slots: expand_ranges(slots)?, to: *to }
-        }
-        PlacementOperation::AddNode { node, client_address, peer_address, zone, .. } => {
+        O::Leave { groups } => Command::Leave { groups: groups.clone() },
+        O::Move { slots, to } => Command::Move { slots: expand_ranges(slots)?, to: *to },
+        O::AddNode { node, client_address, peer_address, zone, .. } => {
             let (client_address, peer_address) = (client_address.clone(), peer_address.clone());
             let node = NodeInfo { id: *node, client_address, peer_address };
             match zone {
                 None => Command::AddNode(node),
-                Some(zone) => Command::AddNodeIn(node, checked_zone(zone)?),
+                Some(zone) => Command::AddNodeIn(node, validate_zone_name(zone)?),
             }
         }
-        &PlacementOperation::Policy {
-            replicas,
-            replace_after_s,
-            balance,
-            paused,
-            ref leader_zone,
-        } => {
-            let leader_zone = leader_zone.as_deref().map(checked_zone).transpose()?;
+        &O::Policy { replicas, replace_after_s, balance, paused, ref leader_zone } => {
+            let leader_zone = leader_zone.as_deref().map(validate_zone_name).transpose()?;
             let (balances, is_paused) = (balance, paused);
             let settings =
                 PolicyOverrides { replicas, replace_after_s, balances, is_paused, leader_zone };
             Command::SetPolicy(PolicyChange { settings, ..PolicyChange::default() })
         }
-        &PlacementOperation::Away { node, away } => Command::SetPolicy(PolicyChange {
+        &O::Away { node, away } => Command::SetPolicy(PolicyChange {
             maintenance: vec![(node, away)],
             ..PolicyChange::default()
         }),
-        PlacementOperation::Pin { groups, pinned } => {
+        O::Pin { groups, pinned } => {
             let groups: BTreeSet<_> = groups.iter().collect();
-            let pins = groups.into_iter().map(|&it| (it, *pinned)).collect();
-            Command::SetPolicy(PolicyChange { pins, ..PolicyChange::default() })
+            let group_pin_changes = groups.into_iter().map(|&it| (it, *pinned)).collect();
+            Command::SetPolicy(PolicyChange { group_pin_changes, ..PolicyChange::default() })
         }
-        PlacementOperation::Backups { change: Some(change) } => {
-            change.check().map_err(|cause| refusal(GroupError::Invalid, cause))?;
+        O::Backups { change: Some(change) } => {
+            change.check().map_err(|cause| new_refusal(GroupError::Invalid, cause))?;
             Command::Catalogue(change.clone())
         }
-        PlacementOperation::Gather { auto: true } => Command::Arrange(Layout::Gathered),
-        PlacementOperation::Gather { auto: false } => Command::Arrange(Layout::Pinned),
-        PlacementOperation::Spread {} => Command::Arrange(Layout::Spread),
-        PlacementOperation::Drain { node } => Command::Drain(*node),
-        PlacementOperation::Undrain { node } => Command::Undrain(*node),
-        PlacementOperation::RemoveNode { node } => Command::RemoveNode(*node),
-        PlacementOperation::Forget { group } => Command::Forget(*group),
+        O::Gather { auto: true } => Command::Arrange(Layout::Gathered),
+        O::Gather { auto: false } => Command::Arrange(Layout::Pinned),
+        O::Spread {} => Command::Arrange(Layout::Spread),
+        O::Drain { node } => Command::Drain(*node),
+        O::Undrain { node } => Command::Undrain(*node),
+        O::RemoveNode { node } => Command::RemoveNode(*node),
+        O::Forget { group } => Command::Forget(*group),
     }))
 }
 
 /// Checks the name of a zone. An empty name stands for no zone.
-fn checked_zone(name: &str) -> Result<String, GroupRefusal> {
+fn validate_zone_name(name: &str) -> Result<String, GroupRefusal> {
     let checked = if name.is_empty() { Ok(()) } else { check_zone(name) };
-    checked.map(|()| name.to_owned()).map_err(|cause| refusal(GroupError::Invalid, cause))
+    checked.map(|()| name.to_owned()).map_err(|cause| new_refusal(GroupError::Invalid, cause))
 }
 
 const fn one() -> u16 {
@@ -428,14 +416,14 @@ fn expand_ranges(runs: &[(u16, u16)]) -> Result<Vec<Slot>, GroupRefusal> {
         let Some(run) = run.filter(|run| !run.is_empty()) else {
             let message =
                 format!("{first}-{last} is no run of slots: they are numbered 0 to 16383");
-            return Err(refusal(GroupError::Invalid, message));
+            return Err(new_refusal(GroupError::Invalid, message));
         };
         slots.extend(run);
     }
     Ok(slots.into_iter().collect())
 }
 
-pub(crate) fn refused_by_master(refused: &Refusal) -> GroupRefusal {
+pub(crate) fn convert_master_refusal(refused: &Refusal) -> GroupRefusal {
     let reason = match refused {
         Refusal::NoChange => GroupError::NoChange,
         Refusal::Recovering => GroupError::NotReady,

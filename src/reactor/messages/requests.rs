@@ -2,7 +2,7 @@
 
 use sunstar_base::{AlignedBuf, ConnectionId, CoreId};
 
-/// A client's request that awaits the outcome of one frame.
+/// Identifies a client request that awaits its reply: where it came from, and its request ID.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiter {
     pub origin: ClientOrigin,

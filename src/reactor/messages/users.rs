@@ -6,11 +6,11 @@ use sunstar_base::{NodeId, UserTable};
 #[derive(Clone, Debug)]
 pub enum UsersUpdate {
     /// From core 0: the newest user table.
-    Table(UserTable),
+    NewestUserTable(UserTable),
     /// From core 0: whether the node reaches a majority, and the highest user table version that it has seen.
     QuorumStatus(bool, u64),
     /// To core 0: the sending core enforces this version of the table.
-    Applied(u64),
+    VersionAppliedByCore(u64),
     /// To core 0: another node has said that it has this version of the table.
-    PeerVersion(NodeId, u64),
+    PeerTableVersion(NodeId, u64),
 }

@@ -1,8 +1,8 @@
-//! Tracks whether a group's members have disk space for incoming slots.
+//! Tracks whether a group's members have disk space for slots that migrate to the group.
 //!
-//! A leader with free space commits nothing if most members have none, since their reserves are soon used up. So a
-//! member with a full disk reports that to the other voters. The leader then imports no slot that can stay where it is,
-//! and rejects client writes if the shortage lasts (`out_of_space`).
+//! If most members' disks are full, they soon cannot append, so even a leader with free space commits nothing. A member
+//! therefore reports a full disk to the other voters. The leader then imports only slots that must move, and rejects
+//! client writes if the shortage lasts (`out_of_space`).
 
 use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::META;
@@ -13,10 +13,10 @@ use crate::host::Host;
 use crate::replica::Replica;
 
 /// How often a member repeats that its disk is full.
-const FULL_REPORT_INTERVAL: Micros = Micros::from_millis(300);
+const DISK_FULL_REPORT_INTERVAL: Micros = Micros::from_millis(300);
 
 /// How long a member's report of a full disk stays valid.
-const FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
+const DISK_FULL_REPORT_TTL: Micros = Micros::from_millis(1_000);
 
 impl SlotMover {
     /// Periodically reports a full disk to the other voters of every local group, and reports once when space is free
@@ -28,8 +28,8 @@ impl SlotMover {
             at if is_full && at.is_none_or(|at| at <= now) => Message::DiskFull { node },
             _ => return,
         };
-        self.full_disk_report_at = is_full.then(|| now + FULL_REPORT_INTERVAL);
-        // Secondary lanes report too: a lane's core may fill up first, which stalls the whole group.
+        self.full_disk_report_at = is_full.then(|| now + DISK_FULL_REPORT_INTERVAL);
+        // Also report for a multi-leader group's extra logs: if one's core runs out of space, the whole group stalls.
         let has_slots = |it: &&Replica| it.is_hosted() && it.group != META;
         for replica in host.replicas.iter().filter(has_slots) {
             replica.send_to_voters(&mut host.core, replica.group.base(), &message);
@@ -40,15 +40,15 @@ impl SlotMover {
 impl Replica {
     pub(super) fn record_full_disk(&mut self, node: NodeId, now: Time) {
         let since = self.disk_full_since(node, now).unwrap_or(now);
-        self.moves.full_disks.insert(node, (since, now));
+        self.slot_migration.full_disks.insert(node, (since, now));
     }
 
     fn disk_full_since(&self, node: NodeId, now: Time) -> Option<Time> {
-        let &(first, last) = self.moves.full_disks.get(&node)?;
-        (now < last + FULL_REPORT_TTL).then_some(first)
+        let &(first, last) = self.slot_migration.full_disks.get(&node)?;
+        (now < last + DISK_FULL_REPORT_TTL).then_some(first)
     }
 
-    /// Whether no quorum is left without the voters whose disks have been full for at least `long`.
+    /// Whether every possible quorum includes a voter whose disk has been full for at least the duration `long`.
     pub(crate) fn full_disks_block_quorum(&self, long: Micros, now: Time) -> bool {
         let is_full = |node: &&NodeId| {
             self.disk_full_since(**node, now).is_some_and(|since| since + long <= now)
@@ -56,7 +56,7 @@ impl Replica {
         let configuration = self.raft.configuration();
         let blocks_quorum =
             |voters: &[NodeId]| voters.iter().filter(is_full).count() * 2 >= voters.len().max(1);
-        !self.moves.full_disks.is_empty()
+        !self.slot_migration.full_disks.is_empty()
             && (blocks_quorum(&configuration.voters) || blocks_quorum(&configuration.outgoing))
     }
 }

@@ -51,7 +51,7 @@ use std::collections::{BTreeSet, VecDeque};
 use sunstar_base::collections::VecSet;
 use sunstar_base::{AlignedBuf, GroupId, Time};
 
-use self::paths::{LeaderPaths, MessageOrigin};
+use self::paths::{MessageOrigin, RoutesToGroupLeaders};
 
 /// A core's queues and timers for moving slots.
 #[derive(Debug)]
@@ -60,41 +60,41 @@ pub(crate) struct SlotMover {
     /// origin if that is another node.
     inbox: VecDeque<(GroupId, Option<MessageOrigin>, AlignedBuf)>,
     /// The positions of the replicas that take a slot migration step in the next event-loop turn.
-    ready_replicas: VecSet<usize>,
+    replicas_to_advance: VecSet<usize>,
     /// The times of the replicas' scheduled migration steps: `replicas[i].moves.next_step_at`.
     timers: BTreeSet<(Time, usize)>,
-    /// The positions of the leaders that have reserved capacity for incoming slots.
-    reserving_replicas: VecSet<usize>,
+    /// The indices of this core's leader replicas that have reserved capacity for slots migrating to their groups.
+    leaders_with_import_capacity: VecSet<usize>,
     exporting_replicas: VecSet<usize>,
     /// Replicas that have dropped slots whose memory is not freed yet.
-    reclaiming_replicas: VecSet<usize>,
-    reclaim_at: Option<Time>,
+    replicas_freeing_slots: VecSet<usize>,
+    free_slots_at: Option<Time>,
     /// When to next report the full disk to the other voters.
     full_disk_report_at: Option<Time>,
-    paths: LeaderPaths,
+    routes_to_group_leaders: RoutesToGroupLeaders,
 }
 
 impl SlotMover {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             inbox: VecDeque::new(),
-            ready_replicas: VecSet::new(),
+            replicas_to_advance: VecSet::new(),
             timers: BTreeSet::new(),
-            reserving_replicas: VecSet::new(),
+            leaders_with_import_capacity: VecSet::new(),
             exporting_replicas: VecSet::new(),
-            reclaiming_replicas: VecSet::new(),
-            reclaim_at: None,
+            replicas_freeing_slots: VecSet::new(),
+            free_slots_at: None,
             full_disk_report_at: None,
-            paths: LeaderPaths::new(seed),
+            routes_to_group_leaders: RoutesToGroupLeaders::new(seed),
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if !self.inbox.is_empty() || !self.ready_replicas.is_empty() {
+        if !self.inbox.is_empty() || !self.replicas_to_advance.is_empty() {
             return Some(Time(0));
         }
         let due = self.timers.first().map(|(at, _)| *at);
-        due.into_iter().chain(self.reclaim_at).chain(self.full_disk_report_at).min()
+        due.into_iter().chain(self.free_slots_at).chain(self.full_disk_report_at).min()
     }
 
     /// Whether some replica may be exporting slots.

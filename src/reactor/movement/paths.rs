@@ -21,12 +21,12 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Micros, NodeId, Time};
 
 /// How long a path counts as working after a message from a group's leader arrived over it.
-const PATH_TTL: Micros = Micros::from_secs(1);
+const ROUTE_TTL: Micros = Micros::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageOrigin {
     /// The group whose leader sent the message.
-    pub sender: GroupId,
+    pub sender_group: GroupId,
     /// The node that the message came from: the leader's own, or a relay.
     pub node: NodeId,
 }
@@ -37,49 +37,51 @@ pub(crate) enum Route {
     /// The path over which the target leader's last message arrived, or else the direct one.
     LastKnown,
     /// Send the response through the node from which the request arrived, which may be a relay.
-    Via(NodeId),
-    /// Both directly and through relay nodes, because an earlier attempt got no response.
-    All,
+    ViaNode(NodeId),
+    /// Send both directly and through relay nodes, because an earlier attempt got no response.
+    DirectAndRelayed,
 }
 
-/// The paths over which the latest messages from one group's leader arrived.
+/// How the latest messages from one group's leader arrived: directly, or relayed by another node.
 #[derive(Clone, Copy, Debug, Default)]
-struct LeaderPath {
+struct RoutesFromLeader {
     /// The leader's node, and when its last direct message arrived.
-    last_direct_message: Option<(NodeId, Time)>,
+    last_unrelayed_message: Option<(NodeId, Time)>,
     /// The node that last relayed a message from the leader, and when.
-    relay: Option<(NodeId, Time)>,
+    last_relaying_node: Option<(NodeId, Time)>,
 }
 
-/// What a core knows of paths to the leaders of other groups.
+/// How this core reaches each other group's leader: directly, or through a node that relays the messages.
 #[derive(Debug)]
-pub(super) struct LeaderPaths {
+pub(super) struct RoutesToGroupLeaders {
     /// The paths to the groups whose leaders have sent messages to this core.
-    by_group: VecMap<GroupId, LeaderPath>,
+    routes_by_group: VecMap<GroupId, RoutesFromLeader>,
     /// Chooses the nodes that are asked to relay a message.
     relay_rng: fastrand::Rng,
 }
 
-impl LeaderPaths {
+impl RoutesToGroupLeaders {
     pub(super) fn new(seed: u64) -> Self {
-        Self { by_group: VecMap::new(), relay_rng: fastrand::Rng::with_seed(seed) }
+        let relay_rng = fastrand::Rng::with_seed(seed);
+        Self { routes_by_group: VecMap::new(), relay_rng }
     }
 
-    /// Records the path of a message from the leader of `origin.sender`. `passed` means that it was relayed.
-    pub(super) fn record(&mut self, now: Time, origin: MessageOrigin, passed: bool) {
-        let path = self.by_group.entry(origin.sender).or_default();
+    /// Remembers which node delivered a message from the leader of `origin.sender_group`. `passed`: it was a relay.
+    pub(super) fn record_message_route(&mut self, now: Time, origin: MessageOrigin, passed: bool) {
+        let path = self.routes_by_group.entry(origin.sender_group).or_default();
         if !passed {
-            *path = LeaderPath { last_direct_message: Some((origin.node, now)), relay: None };
-        } else if path.last_direct_message.is_none_or(|(_, at)| now >= at + PATH_TTL) {
-            path.relay = Some((origin.node, now));
+            path.last_unrelayed_message = Some((origin.node, now));
+            path.last_relaying_node = None;
+        } else if path.last_unrelayed_message.is_none_or(|(_, at)| now >= at + ROUTE_TTL) {
+            path.last_relaying_node = Some((origin.node, now));
         }
     }
 
-    /// Returns the node, leader or relay, from which a message of `group`'s leader recently arrived.
+    /// Returns the node that recently delivered a message from `group`'s leader: the leader itself, or a relay.
     pub(super) fn last_hop(&self, now: Time, group: GroupId) -> Option<NodeId> {
-        let path = self.by_group.get(&group)?;
-        let (node, at) = path.relay.or(path.last_direct_message)?;
-        (now < at + PATH_TTL).then_some(node)
+        let path = self.routes_by_group.get(&group)?;
+        let (node, at) = path.last_relaying_node.or(path.last_unrelayed_message)?;
+        (now < at + ROUTE_TTL).then_some(node)
     }
 
     pub(super) fn choose_random(&mut self, mut nodes: Vec<NodeId>, count: usize) -> Vec<NodeId> {
@@ -96,17 +98,17 @@ mod tests {
     #[test]
     fn paths_expire_and_the_direct_one_is_preferred() {
         let (group, second) = (GroupId(3), Micros::from_secs(1));
-        let via = |node| MessageOrigin { sender: group, node: NodeId(node) };
-        let mut paths = LeaderPaths::new(1);
+        let via = |node| MessageOrigin { sender_group: group, node: NodeId(node) };
+        let mut paths = RoutesToGroupLeaders::new(1);
         let begin = Time(5_000_000);
         assert_eq!(paths.last_hop(begin, group), None);
-        paths.record(begin, via(2), true);
+        paths.record_message_route(begin, via(2), true);
         assert_eq!(paths.last_hop(begin, group), Some(NodeId(2)));
         assert_eq!(paths.last_hop(begin + second, group), None, "silent since");
-        paths.record(begin + second, via(1), false);
-        paths.record(begin + second, via(2), true);
+        paths.record_message_route(begin + second, via(1), false);
+        paths.record_message_route(begin + second, via(2), true);
         assert_eq!(paths.last_hop(begin + second, group), Some(NodeId(1)), "a fresh direct path");
-        paths.record(begin + second + second, via(4), true);
+        paths.record_message_route(begin + second + second, via(4), true);
         assert_eq!(paths.last_hop(begin + second + second, group), Some(NodeId(4)));
     }
 }

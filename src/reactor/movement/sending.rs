@@ -9,7 +9,7 @@ use sunstar_wire::peer::PeerBody;
 use super::SlotMover;
 use super::paths::{MessageOrigin, Route};
 use crate::core::Core;
-use crate::effects::{CoreMessage, CoreSend};
+use crate::effects::CoreMessage;
 use crate::host::Host;
 use crate::peers::Peers;
 use crate::planted::{PlantedBug, is_planted};
@@ -18,18 +18,19 @@ use crate::planted::{PlantedBug, is_planted};
 const HOPS_MAX: u8 = 3;
 
 /// How many nodes outside the target group are asked to relay a message.
-const OUTSIDE_RELAYS_MAX: usize = 2;
+const NON_MEMBER_RELAYS_MAX: usize = 2;
 
 /// How many members of the target group are asked to relay a message.
 const MEMBER_RELAYS_MAX: usize = 4;
 
-/// The largest message sent through several relays. Larger ones are responses, and use their request's path.
-const MULTI_RELAY_BYTES_MAX: usize = 4 << 10;
+/// A message up to this size may be sent through several relay nodes at once. Larger ones are always responses, and
+/// return the way that their request came.
+const MULTIPATH_MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 impl SlotMover {
     /// Takes another node's message for the leader of `group`: queues it if the group is led here,
     /// and relays it otherwise.
-    pub(crate) fn receive_or_relay(
+    pub(crate) fn queue_or_relay_to_leader(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -41,7 +42,7 @@ impl SlotMover {
         if sent == 0 {
             return self.queue_message(&mut host.core, group, None, frame);
         }
-        self.paths.record(now, origin, sent > 1);
+        self.routes_to_group_leaders.record_message_route(now, origin, sent > 1);
         if host.index_of(group).is_some_and(|i| host.replicas[i].is_leader()) {
             return self.queue_message(&mut host.core, group, Some(origin), frame);
         }
@@ -57,11 +58,10 @@ impl SlotMover {
         } else {
             Vec::new()
         };
-        send(&mut host.core.peers, &to, group, origin.sender, sent + 1, frame);
+        send(&mut host.core.peers, &to, group, origin.sender_group, sent + 1, frame);
     }
 
-    /// Sends a message from the leader of `sender` to the leader of `group`, as far as that is
-    /// known here.
+    /// Sends a message from the leader of `sender` to the leader of `group`. Drops it if that leader is unknown.
     pub(crate) fn send_to_leader(
         &mut self,
         host: &mut Host,
@@ -73,19 +73,17 @@ impl SlotMover {
     ) {
         let Some(leader) = known_leader(host, group) else { return };
         let config = &host.core.config;
-        let home_core = ShardMap::home_core(group, config.smp);
+        let home_core = ShardMap::core_of_group(group, config.core_count);
         if leader == config.node {
             if home_core == config.core {
                 return self.queue_message(&mut host.core, group, None, &frame);
             }
             let message = CoreMessage::SlotMigration { group, bytes: frame };
-            return host.core.mesh_sends.push(CoreSend { to: home_core, message });
+            return host.core.send_to_core(home_core, message);
         }
         let is_up = |node| host.core.peers.is_up(node);
-        let to = match (route, self.paths.last_hop(now, group)) {
-            (Route::Via(node), _) | (Route::LastKnown, Some(node)) if is_up(node) => {
-                vec![node]
-            }
+        let to = match (route, self.routes_to_group_leaders.last_hop(now, group)) {
+            (Route::ViaNode(node), _) | (Route::LastKnown, Some(node)) if is_up(node) => vec![node],
             (Route::LastKnown, _) if is_up(leader) => vec![leader],
             _ => {
                 let mut all = self.choose_relays(&host.core, group, &[leader], frame.len());
@@ -111,8 +109,7 @@ impl SlotMover {
         self.send_to_leader(host, now, sender, group, route, AlignedBuf::copy_of(&frame));
     }
 
-    /// The nodes that are asked to relay a message to a group's leader: its members, most of which
-    /// reach it, and a few others.
+    /// Picks nodes to relay a message to `group`'s leader: members, which can usually reach it, and a few non-members.
     fn choose_relays(
         &mut self,
         core: &Core,
@@ -121,13 +118,13 @@ impl SlotMover {
         length: usize,
     ) -> Vec<NodeId> {
         let up = core.peers.up_nodes().into_iter().filter(|node| !excluded.contains(node));
-        let known = core.directory.find(group).map(|known| &known.configuration);
+        let known = core.group_directory.find(group).map(|known| &known.configuration);
         let is_member = |node: &NodeId| known.is_some_and(|known| known.is_member(*node));
         let (members, others): (Vec<_>, Vec<_>) = up.partition(is_member);
-        let paths = &mut self.paths;
+        let paths = &mut self.routes_to_group_leaders;
         let mut chosen = paths.choose_random(members, MEMBER_RELAYS_MAX);
-        chosen.extend(paths.choose_random(others, OUTSIDE_RELAYS_MAX));
-        if length > MULTI_RELAY_BYTES_MAX {
+        chosen.extend(paths.choose_random(others, NON_MEMBER_RELAYS_MAX));
+        if length > MULTIPATH_MESSAGE_BYTES_MAX {
             chosen.truncate(1);
         }
         chosen

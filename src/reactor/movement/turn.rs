@@ -10,11 +10,11 @@ use crate::convert::map::encode_command;
 use crate::core::Core;
 use crate::host::Host;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::memory::image_cost::ImageCost;
-use crate::state::movement::effects::{LeaderMessage, MoveEffects};
+use crate::state::memory::image_cost::CowImageMemoryCost;
+use crate::state::movement::effects::{MessageToGroupLeader, MigrationEffects};
 use crate::state::movement::import_budget::ImportBudget;
 use crate::state::movement::report::{ProgressReporter, REPORT_REPEATS};
-use crate::state::movement::view::MoveResources;
+use crate::state::movement::view::MigrationResources;
 
 /// The maximum bytes of queued migration messages. Further messages are dropped.
 const INBOX_BYTES_MAX: usize = 32 << 20;
@@ -23,7 +23,7 @@ const INBOX_BYTES_MAX: usize = 32 << 20;
 const KEYS_FREED_PER_TURN: usize = 4_096;
 
 /// How soon to try again to free dropped slots that a snapshot still holds.
-const RECLAIM_RETRY_DELAY: Micros = Micros::from_secs(1);
+const FREE_SLOTS_RETRY_DELAY: Micros = Micros::from_secs(1);
 
 impl SlotMover {
     /// Queues a message from another group's leader to the leader of `group`, for the end of the event-loop turn.
@@ -42,27 +42,27 @@ impl SlotMover {
 
     /// Has every group led here report its progress again, because group 0 has a new leader or
     /// there is a new map.
-    pub(crate) fn resend_progress(&mut self, host: &mut Host) {
+    pub(crate) fn resend_migration_progress(&mut self, host: &mut Host) {
         for i in 0..host.replicas.len() {
-            if host.replicas[i].leads_slot_moves() {
+            if host.replicas[i].is_slot_migration_leader() {
                 self.schedule_report(host, i);
             }
         }
     }
 
-    /// Has every group led here report its progress again, if `node` leads group 0 and may have
-    /// missed it.
+    /// If `node` leads the shard master, local leaders resend their slot migration progress, in case it missed that.
     pub(crate) fn resend_progress_to(&mut self, host: &mut Host, node: NodeId) {
         if host.core.known_leader(META) == Some(node) {
-            self.resend_progress(host);
+            self.resend_migration_progress(host);
         }
     }
 
     fn schedule_report(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
-        replica.moves.reported_term = replica.raft.term();
-        replica.moves.reporter = ProgressReporter { last_sent: None, repeats_left: REPORT_REPEATS };
-        self.ready_replicas.insert(i);
+        replica.slot_migration.reported_term = replica.raft.term();
+        replica.slot_migration.reporter =
+            ProgressReporter { last_sent: None, repeats_left: REPORT_REPEATS };
+        self.replicas_to_advance.insert(i);
     }
 
     /// Pops the oldest slot migration message. If its group is running a long command, requeues it and returns `None`.
@@ -80,26 +80,26 @@ impl SlotMover {
     }
 
     /// Runs the next slot migration step of each leader that is ready or due, and performs its effects.
-    pub(crate) fn advance_moves(&mut self, host: &mut Host, now: Time) {
+    pub(crate) fn advance_slot_migrations(&mut self, host: &mut Host, now: Time) {
         while let Some(&(at, i)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.remove(&(at, i));
-            host.replicas[i].moves.next_step_at = None;
-            self.ready_replicas.insert(i);
+            host.replicas[i].slot_migration.next_step_at = None;
+            self.replicas_to_advance.insert(i);
         }
-        if self.ready_replicas.is_empty() {
+        if self.replicas_to_advance.is_empty() {
             return;
         }
-        for i in std::mem::take(&mut self.ready_replicas) {
+        for i in std::mem::take(&mut self.replicas_to_advance) {
             if host.replicas[i].machine.is_suspended() {
-                self.ready_replicas.insert(i);
+                self.replicas_to_advance.insert(i);
                 continue;
             }
-            if let Some(due) = host.replicas[i].moves.next_step_at.take() {
+            if let Some(due) = host.replicas[i].slot_migration.next_step_at.take() {
                 self.timers.remove(&(due, i));
             }
             let resources = self.migration_resources(host, now, i);
-            let map = host.core.migration_map().clone();
-            let effects = host.replicas[i].advance_moves(&map, resources, now);
+            let map = host.core.shard_map_for_migration().clone();
+            let effects = host.replicas[i].advance_slot_migrations(&map, resources, now);
             self.perform_effects(host, now, i, None, effects);
         }
     }
@@ -108,66 +108,69 @@ impl SlotMover {
     pub(crate) fn schedule_work(&mut self, host: &mut Host, i: usize) {
         let (replica, core) = (&host.replicas[i], &host.core);
         let term = replica.raft.term();
-        if replica.leads_slot_moves() && replica.moves.reported_term != term {
+        if replica.is_slot_migration_leader() && replica.slot_migration.reported_term != term {
             self.schedule_report(host, i);
-        } else if replica.needs_migration_step(core.migration_map().epoch, core.cluster_version()) {
-            self.ready_replicas.insert(i);
+        } else if replica
+            .needs_migration_step(core.shard_map_for_migration().epoch, core.cluster_version())
+        {
+            self.replicas_to_advance.insert(i);
         }
         let machine = &host.replicas[i].machine;
-        if machine.unreclaimed_keys() > 0 && self.reclaiming_replicas.insert(i) {
-            self.reclaim_at = Some(Time(0));
+        if machine.unfreed_key_count() > 0 && self.replicas_freeing_slots.insert(i) {
+            self.free_slots_at = Some(Time(0));
         }
     }
 
     /// Schedules a migration step for a group whose incoming slots wait for memory, if more has become available.
     #[inline]
-    pub(crate) fn wake_on_capacity(&mut self, host: &mut Host, i: usize) {
+    pub(crate) fn resume_import_if_memory_free(&mut self, host: &mut Host, i: usize) {
         let replica = &mut host.replicas[i];
-        let has_grown = replica.take_capacity_grew_flag();
-        if has_grown && replica.moves.importer.capacity_shortfall().is_some() {
-            self.ready_replicas.insert(i);
+        let has_grown = replica.take_import_capacity_grew();
+        if has_grown && replica.slot_migration.importer.reservation_shortfall_bytes().is_some() {
+            self.replicas_to_advance.insert(i);
         }
     }
 
-    pub(crate) fn measure_exports(
+    pub(crate) fn measure_cow_images(
         &mut self,
         host: &mut Host,
         now: Time,
-        costs: &mut Vec<ImageCost>,
+        costs: &mut Vec<CowImageMemoryCost>,
     ) {
         self.exporting_replicas.retain(|&i| {
             let replica = &mut host.replicas[i];
-            replica.moves.exporter.add_memory_costs(now, &replica.machine, costs);
-            replica.moves.exporter.has_exports()
+            replica.slot_migration.exporter.measure_cow_images(now, &replica.machine, costs);
+            replica.slot_migration.exporter.has_exports()
         });
     }
 
     /// Returns the number of keys in dropped slots and discarded state machines whose memory is not freed yet.
-    pub(crate) fn unreclaimed_keys(&self, host: &Host) -> u64 {
-        let reclaiming = self.reclaiming_replicas.iter();
-        let dropped = reclaiming.map(|&i| host.replicas[i].machine.unreclaimed_keys() as u64);
-        dropped.sum::<u64>() + host.core.garbage.key_count() as u64
+    pub(crate) fn unreclaimed_key_count(&self, host: &Host) -> u64 {
+        let reclaiming = self.replicas_freeing_slots.iter();
+        let dropped = reclaiming.map(|&i| host.replicas[i].machine.unfreed_key_count() as u64);
+        dropped.sum::<u64>() + host.core.states_to_free.key_count() as u64
     }
 
     /// Frees the memory of dropped slots and discarded state machines, up to the limit for one event-loop turn.
     pub(crate) fn reclaim_memory(&mut self, host: &mut Host, now: Time) {
         host.core.reclaim_memory(now);
-        if self.reclaim_at.is_none_or(|at| at > now) {
+        if self.free_slots_at.is_none_or(|at| at > now) {
             return;
         }
         let mut more = false;
         let replicas = &mut host.replicas;
-        self.reclaiming_replicas.retain(|&i| {
+        self.replicas_freeing_slots.retain(|&i| {
             let machine = &mut replicas[i].machine;
             more |= machine.free_dropped_keys(KEYS_FREED_PER_TURN);
-            machine.unreclaimed_keys() > 0
+            machine.unfreed_key_count() > 0
         });
-        let held = !self.reclaiming_replicas.is_empty();
-        self.reclaim_at = held.then_some(if more { Time(0) } else { now + RECLAIM_RETRY_DELAY });
+        let held = !self.replicas_freeing_slots.is_empty();
+        self.free_slots_at =
+            held.then_some(if more { Time(0) } else { now + FREE_SLOTS_RETRY_DELAY });
     }
 
-    /// Handles a message of `length` bytes for the data group replica at `i`. Returns the bytes of the resulting
-    /// messages and control entries.
+    /// Handles a slot migration message of `length` bytes for replica `i`. Returns the total size of the messages and
+    /// log entries that it produces.
     pub(crate) fn handle_group_message(
         &mut self,
         host: &mut Host,
@@ -177,19 +180,22 @@ impl SlotMover {
         message: Message<'_>,
         length: usize,
     ) -> usize {
-        let is_overloaded = host.exceeds_in_flight(length);
-        // Drop slot chunks until the group has upgraded: they may use a cluster version announced in the same peer batch.
-        let is_outdated = host.replicas[i].machine.version() < host.core.target_cluster_version();
+        let is_overloaded = host.exceeds_in_flight_limit(length);
+        // Drop incoming slot data while this group's cluster version lags: the sender may already use the newer one.
+        let is_outdated =
+            host.replicas[i].machine.cluster_version() < host.core.target_cluster_version();
         if (is_overloaded || is_outdated) && matches!(message, Message::PieceSent { .. }) {
             return 0;
         }
         match message {
             Message::DiskFull { node } => host.replicas[i].record_full_disk(node, now),
-            Message::DiskHasRoom { node } => _ = host.replicas[i].moves.full_disks.remove(&node),
+            Message::DiskHasRoom { node } => {
+                _ = host.replicas[i].slot_migration.full_disks.remove(&node);
+            }
             message => {
                 let resources = self.migration_resources(host, now, i);
-                let effects = host.replicas[i].handle_move_message(message, resources, now);
-                let bytes = effects.bytes();
+                let effects = host.replicas[i].handle_migration_message(message, resources, now);
+                let bytes = effects.total_frame_bytes();
                 self.perform_effects(host, now, i, origin, effects);
                 return bytes;
             }
@@ -198,25 +204,25 @@ impl SlotMover {
     }
 
     /// Returns the free memory, disk space and settings for the slot moves of the replica at `i`.
-    fn migration_resources(&self, host: &Host, now: Time, i: usize) -> MoveResources {
+    fn migration_resources(&self, host: &Host, now: Time, i: usize) -> MigrationResources {
         let (config, persistence) = (&host.core.config, &host.core.persistence);
         let disk_full =
             persistence.is_full() || host.replicas[i].full_disks_block_quorum(Micros(0), now);
         let disk_full = disk_full && !is_planted(PlantedBug::FreezesForFullDisk);
         let segment = if disk_full { 0 } else { persistence.log().segment_bytes() };
         let mut import_budget =
-            ImportBudget::new(host.replicas[i].slot_capacity_with_loans(&host.core.map), segment);
-        for &i in &self.reserving_replicas {
-            let importer = &host.replicas[i].moves.importer;
-            importer.reservations().for_each(|it| import_budget.deduct_log(it));
+            ImportBudget::new(host.replicas[i].import_capacity_with_loans(&host.core.map), segment);
+        for &i in &self.leaders_with_import_capacity {
+            let importer = &host.replicas[i].slot_migration.importer;
+            importer.reserved_bytes_per_slot().for_each(|it| import_budget.deduct_log_space(it));
         }
-        MoveResources {
+        MigrationResources {
             import_budget,
             disk_full,
-            has_image_pressure: host.core.has_image_pressure(),
+            is_cow_memory_high: host.core.is_cow_memory_high(),
             chunk_bytes: config.slot_chunk_bytes.min(config.entry_bytes_max()),
-            log_time: host.replicas[i].time.estimate_log_time(now),
-            map_epoch: host.core.migration_map().epoch,
+            log_time: host.replicas[i].clock_state.estimate_log_time(now),
+            map_epoch: host.core.shard_map_for_migration().epoch,
             cluster_version: host.core.cluster_version(),
         }
     }
@@ -228,30 +234,30 @@ impl SlotMover {
         now: Time,
         i: usize,
         origin: Option<MessageOrigin>,
-        effects: MoveEffects,
+        effects: MigrationEffects,
     ) {
-        if host.replicas[i].moves.importer.reservations().any(|bytes| bytes > 0) {
-            self.reserving_replicas.insert(i);
-        } else {
-            self.reserving_replicas.remove(&i);
-        }
         let replica = &mut host.replicas[i];
-        let reserved = replica.moves.importer.reservations().sum();
-        let shortfall = replica.moves.importer.capacity_shortfall();
+        let reserved: u64 = replica.slot_migration.importer.reserved_bytes_per_slot().sum();
+        if reserved > 0 {
+            self.leaders_with_import_capacity.insert(i);
+        } else {
+            self.leaders_with_import_capacity.remove(&i);
+        }
+        let shortfall = replica.slot_migration.importer.reservation_shortfall_bytes();
         replica.reserve_for_slots(&mut host.core, now, reserved, shortfall);
-        self.wake_on_capacity(host, i);
-        if host.replicas[i].moves.exporter.has_exports() {
+        self.resume_import_if_memory_free(host, i);
+        if host.replicas[i].slot_migration.exporter.has_exports() {
             self.exporting_replicas.insert(i);
         }
-        let MoveEffects { messages, control_frames, leader_queries, wake_at } = effects;
+        let MigrationEffects { messages, control_frames, leader_queries, wake_at } = effects;
         for (frame, reserved) in control_frames {
             host.queue_control_frame(i, &frame, reserved);
         }
         let sender = host.replicas[i].group;
-        for LeaderMessage { to, frame, is_retry } in messages {
-            let route = match origin.filter(|origin| origin.sender == to) {
-                Some(origin) => Route::Via(origin.node),
-                None if is_retry => Route::All,
+        for MessageToGroupLeader { to, frame, is_retry } in messages {
+            let route = match origin.filter(|origin| origin.sender_group == to) {
+                Some(origin) => Route::ViaNode(origin.node),
+                None if is_retry => Route::DirectAndRelayed,
                 None => Route::LastKnown,
             };
             self.send_to_leader(host, now, sender, to, route, frame);
@@ -259,7 +265,7 @@ impl SlotMover {
         for group in leader_queries {
             host.core.query_location(group);
         }
-        let moves = &mut host.replicas[i].moves;
+        let moves = &mut host.replicas[i].slot_migration;
         if let Some(at) = wake_at
             && moves.next_step_at.is_none_or(|due| at < due)
         {
@@ -273,7 +279,7 @@ impl SlotMover {
 
     /// Asks the shard master to record a manual change of `group` in the map. The message may be
     /// lost.
-    pub(crate) fn report_manual_change(
+    pub(crate) fn report_manual_group_change(
         &mut self,
         host: &mut Host,
         now: Time,
@@ -286,8 +292,8 @@ impl SlotMover {
 }
 
 /// Drops the export of a slot, so that the destination group restarts the transfer.
-pub(crate) fn drop_export(host: &mut Host, group: GroupId, slot: Slot) {
+pub(crate) fn drop_slot_export(host: &mut Host, group: GroupId, slot: Slot) {
     if let Some(i) = host.index_of(group) {
-        host.replicas[i].moves.exporter.drop_export(slot);
+        host.replicas[i].slot_migration.exporter.drop_export(slot);
     }
 }

@@ -10,29 +10,31 @@ use sunstar_base::{Micros, Time};
 const SLOW_LINK_BYTES_PER_TIMEOUT: u64 = 256 << 10;
 
 /// The number of extra election timeouts that a leader waits for a quorum while large batches are in transit.
-const GRACE_TIMEOUTS: u64 = 4;
+const EXTRA_ELECTION_TIMEOUTS: u64 = 4;
 
-/// The maximum number of election timeouts for which batches are assumed to be in transit.
-const QUEUE_TIMEOUTS_MAX: u64 = 60;
+/// The cap, in election timeouts, on the estimated time for a slow link to deliver the large batches sent so far.
+const TRANSIT_TIMEOUTS_MAX: u64 = 60;
 
 #[derive(Debug, Default)]
-pub(crate) struct LargeBatches {
+pub(crate) struct LargeBatchTransitTimer {
     /// When a slow link would have delivered all large batches sent so far.
-    delivered_at: Time,
+    estimated_delivery_at: Time,
 }
 
-impl LargeBatches {
+impl LargeBatchTransitTimer {
     #[inline]
-    pub(crate) fn record(&mut self, now: Time, bytes: u64, election_timeout: Micros) {
+    pub(crate) fn record_sent_batch(&mut self, now: Time, bytes: u64, election_timeout: Micros) {
         if bytes >= SLOW_LINK_BYTES_PER_TIMEOUT {
-            let queued = self.delivered_at.since(now).0;
+            let queued = self.estimated_delivery_at.since(now).0;
             let span = queued + election_timeout.0 * bytes.div_ceil(SLOW_LINK_BYTES_PER_TIMEOUT);
-            self.delivered_at = now + Micros(span.min(election_timeout.0 * QUEUE_TIMEOUTS_MAX));
+            self.estimated_delivery_at =
+                now + Micros(span.min(election_timeout.0 * TRANSIT_TIMEOUTS_MAX));
         }
     }
 
     /// Returns the extra time that a leader currently waits for a quorum's responses.
-    pub(crate) fn grace_period(&self, now: Time, election_timeout: Micros) -> Micros {
-        Micros(if now < self.delivered_at { election_timeout.0 * GRACE_TIMEOUTS } else { 0 })
+    pub(crate) fn extra_quorum_timeout(&self, now: Time, election_timeout: Micros) -> Micros {
+        let is_in_transit = now < self.estimated_delivery_at;
+        Micros(if is_in_transit { election_timeout.0 * EXTRA_ELECTION_TIMEOUTS } else { 0 })
     }
 }

@@ -22,28 +22,28 @@ use crate::effects::{Effects, PeerSend};
 
 /// The size at which a batch is closed and the next one started. One more entry of maximum size still fits the frame.
 /// The receiver handles only whole frames, so larger ones would cause long gaps on a slow link.
-const BATCH_BYTES: usize = 512 << 10;
+const BATCH_TARGET_BYTES: usize = 512 << 10;
 
 /// A node that the failure detector reports as up.
 #[derive(Clone, Copy, Debug)]
 struct Peer {
     incarnation: Incarnation,
-    smp: u16,
-    /// Since when the node's present process is up.
+    core_count: u16,
+    /// Since when the node has been up without restarting.
     up_since: Time,
     /// The newest cluster version that the node's program knows, once it has said so.
-    version: Option<ClusterVersion>,
+    newest_supported_version: Option<ClusterVersion>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct NodeClock {
-    /// The node's monotonic clock at local time `received_at`. The highest reading counts, because it spent the least
-    /// time in transit.
+    /// The other node's monotonic time, as received at local time `received_at`. Of all its reports, the one furthest
+    /// ahead of the local clock is kept, because the network delayed it the least.
     monotonic_time: Time,
     received_at: Time,
-    /// The offset from the node's monotonic clock to its wall clock. It changes only when the wall clock is set,
-    /// regardless of message delays.
-    wall_offset: u64,
+    /// The peer's wall clock minus its monotonic clock. Both are read on the peer, so message delays do not affect the
+    /// difference: it changes only when the wall clock is set.
+    wall_clock_offset_us: u64,
 }
 
 /// The other nodes, and this event-loop turn's messages for them.
@@ -53,21 +53,21 @@ pub(crate) struct Peers {
     identities: VecMap<NodeId, (Incarnation, bool)>,
     up: VecMap<NodeId, Peer>,
     /// The cluster versions that this core announces in each batch.
-    pub versions: PeerVersions,
+    pub cluster_versions: PeerVersions,
     /// The version of the user table that this core announces in each batch.
     pub users_version: u64,
-    /// Whether the version in force is confirmed, rather than only read from snapshots at startup (`master/versions`).
+    /// Whether the active cluster version is confirmed, not just read from snapshots at startup (`master/versions`).
     pub is_version_confirmed: bool,
     /// The nodes of the preferred leader zone, which may include this one; empty if any zone may lead.
     pub leader_zone: Vec<NodeId>,
     /// What is known of the clocks of nodes that are up.
     clocks: VecMap<NodeId, NodeClock>,
-    batches: VecMap<PeerCore, OutgoingBatch>,
+    outgoing_batches: VecMap<PeerCore, OutgoingBatch>,
     /// Tracks the large batches that may still be in transit.
-    pub large_batches: large_batches::LargeBatches,
-    mesh: PartialMesh,
-    /// Whether this node, as a host of group 0 in a large cluster, sent a shard map in this event-loop turn. If so, the
-    /// batch builders are dropped, since each would keep a map-sized buffer.
+    pub large_batches: large_batches::LargeBatchTransitTimer,
+    monitoring_scope: PeerMonitoringScope,
+    /// Whether this node, as a shard master replica in a large cluster, sent the shard map in this event-loop turn. If
+    /// so, the per-peer send buffers are freed afterwards, or each would stay as large as the map.
     sent_map: bool,
 }
 
@@ -81,7 +81,7 @@ struct OutgoingBatch {
 
 impl OutgoingBatch {
     fn close_frame(&mut self, versions: PeerVersions, users_version: u64) {
-        self.builder.set_versions(versions);
+        self.builder.set_cluster_versions(versions);
         self.builder.set_users_version(users_version);
         self.builder.finish(&mut self.frames);
     }
@@ -94,21 +94,22 @@ impl Peers {
         now: Time,
         node: NodeId,
         incarnation: Incarnation,
-        smp: u16,
+        core_count: u16,
     ) -> bool {
-        let same = |peer: &Peer| peer.incarnation == incarnation && peer.smp == smp;
+        let same = |peer: &Peer| peer.incarnation == incarnation && peer.core_count == core_count;
         if self.up.get(&node).is_some_and(same) {
             return false;
         }
-        self.up.insert(node, Peer { incarnation, smp, up_since: now, version: None });
+        let peer = Peer { incarnation, core_count, up_since: now, newest_supported_version: None };
+        self.up.insert(node, peer);
         true
     }
 
     /// Records the `newest` version that a node's program knows, or `None` to forget it. Returns
     /// whether that is new.
     pub(crate) fn set_version(&mut self, node: NodeId, newest: Option<ClusterVersion>) -> bool {
-        let peer = self.up.get_mut(&node);
-        peer.is_some_and(|peer| std::mem::replace(&mut peer.version, newest) != newest)
+        let Some(peer) = self.up.get_mut(&node) else { return false };
+        std::mem::replace(&mut peer.newest_supported_version, newest) != newest
     }
 
     /// The newest version that a node's program is known to support; version 1 if the node is down
@@ -118,12 +119,13 @@ impl Peers {
     }
 
     pub(crate) fn reported_version(&self, node: NodeId) -> Option<ClusterVersion> {
-        self.up.get(&node)?.version
+        self.up.get(&node)?.newest_supported_version
     }
 
     /// Returns the highest cluster version supported by this node and by all peers that have reported theirs.
     pub(crate) fn common_version_max(&self) -> ClusterVersion {
-        self.up.values().filter_map(|peer| peer.version).fold(self.versions.newest, Ord::min)
+        let reported = self.up.values().filter_map(|peer| peer.newest_supported_version);
+        reported.fold(self.cluster_versions.newest, Ord::min)
     }
 
     pub(crate) fn record_identity(&mut self, node: NodeId, incarnation: Incarnation, first: bool) {
@@ -149,8 +151,8 @@ impl Peers {
 
     /// Whether a replica with configuration `members` may count votes and acknowledgements from `node`.
     ///
-    /// For a node that is down only its former incarnation is known. It may connect with a new data directory before
-    /// the failure detector notices, while the configuration again names the former one.
+    /// While a node counts as down, its known data directory ID (incarnation) may be stale: it can reconnect with a new
+    /// directory before the failure detector notices. So a match with the ID in `members` counts only while it is up.
     pub(crate) fn trusts_incarnation(&self, members: &raft::Configuration, node: NodeId) -> bool {
         self.identity(node).is_some_and(|(incarnation, first)| {
             members.counts(node, incarnation, first)
@@ -158,7 +160,7 @@ impl Peers {
         })
     }
 
-    /// Returns the Raft input that reports whether `node` is up. The time at which it came up identifies its process.
+    /// Returns `PeerUp` or `PeerDown` for `node`. `PeerUp` has the time when it came up, so Raft can notice a restart.
     pub(crate) fn liveness(&self, node: NodeId) -> raft::Input {
         self.up.get(&node).map_or(raft::Input::PeerDown { peer: node }, |peer| {
             raft::Input::PeerUp { peer: node, incarnation: peer.up_since.0 }
@@ -171,20 +173,27 @@ impl Peers {
     }
 
     /// Records a peer's monotonic and wall clock readings. Returns whether the offset between them is new or changed.
-    pub(crate) fn record_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
-        let wall_offset = clock.wall_time.0.saturating_sub(clock.clock.0);
-        let reading = NodeClock { monotonic_time: clock.clock, received_at: now, wall_offset };
+    pub(crate) fn record_peer_clock(&mut self, now: Time, node: NodeId, clock: &PeerClock) -> bool {
+        let wall_clock_offset_us = clock.wall_time.0.saturating_sub(clock.monotonic_time.0);
+        let reading = NodeClock {
+            monotonic_time: clock.monotonic_time,
+            received_at: now,
+            wall_clock_offset_us,
+        };
         let known = self.clocks.insert(node, reading);
         let Some(known) = known else { return true };
         if known.monotonic_time + now.since(known.received_at) > reading.monotonic_time {
-            self.clocks.insert(node, NodeClock { wall_offset, ..known });
+            self.clocks.insert(node, NodeClock { wall_clock_offset_us, ..known });
         }
-        known.wall_offset != wall_offset
+        known.wall_clock_offset_us != wall_clock_offset_us
     }
 
     pub(crate) fn wall_clock_of(&self, node: NodeId, now: Time) -> Option<WallTime> {
-        let &NodeClock { monotonic_time, received_at, wall_offset } = self.clocks.get(&node)?;
-        Some(WallTime((monotonic_time + now.since(received_at)).0.saturating_add(wall_offset)))
+        let &NodeClock { monotonic_time, received_at, wall_clock_offset_us } =
+            self.clocks.get(&node)?;
+        Some(WallTime(
+            (monotonic_time + now.since(received_at)).0.saturating_add(wall_clock_offset_us),
+        ))
     }
 
     pub(crate) fn is_up(&self, node: NodeId) -> bool {
@@ -201,8 +210,8 @@ impl Peers {
     }
 
     /// How many cores a node runs, if it is up.
-    pub(crate) fn smp(&self, node: NodeId) -> Option<u16> {
-        self.up.get(&node).map(|peer| peer.smp)
+    pub(crate) fn core_count(&self, node: NodeId) -> Option<u16> {
+        self.up.get(&node).map(|peer| peer.core_count)
     }
 
     /// Queues a Raft message. One to a node that is not up is dropped: Raft sends again.
@@ -212,8 +221,8 @@ impl Peers {
         }
     }
 
-    /// Queues this node's clocks for the core of `to` that has the group named in `clock`.
-    pub(crate) fn send_clock(&mut self, to: NodeId, clock: PeerClock) {
+    /// Queues this node's clock readings to be sent to node `to`, on the core that hosts the group `clock.group`.
+    pub(crate) fn send_clock_reading(&mut self, to: NodeId, clock: PeerClock) {
         if let Some(outgoing) = self.batch_for_group(to, clock.group) {
             outgoing.builder.push_clock(clock);
         }
@@ -227,34 +236,34 @@ impl Peers {
         term: Term,
         body: &PeerBody<'_>,
     ) -> bool {
-        self.sent_map |=
-            self.is_relay_hub() && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
+        self.sent_map |= self.relays_announcements()
+            && matches!(body, PeerBody::Map { body, .. } if !body.is_empty());
         let Some(outgoing) = self.batch_for_group(to, group) else { return false };
         outgoing.builder.push(group, term, body);
         true
     }
 
     /// Ends the frame of the messages just queued for `group`, so that the receiver need not wait for later ones.
-    pub(crate) fn end_frame(&mut self, to: NodeId, group: GroupId) {
-        let (versions, users_version) = (self.versions, self.users_version);
+    pub(crate) fn close_outgoing_frame(&mut self, to: NodeId, group: GroupId) {
+        let (versions, users_version) = (self.cluster_versions, self.users_version);
         if let Some(outgoing) = self.batch_for_group(to, group).filter(|it| !it.builder.is_empty())
         {
             outgoing.close_frame(versions, users_version);
         }
     }
 
-    /// Queues a message of no group, if the node is up. The core's number is taken modulo that node's cores.
+    /// Queues a message that concerns no Raft group, if its node is up. `to.core` wraps around that node's core count.
     pub(crate) fn send_to_core(&mut self, to: PeerCore, body: &PeerBody<'_>) {
-        if let Some(smp) = self.smp(to.node) {
+        if let Some(smp) = self.core_count(to.node) {
             let to = PeerCore { core: CoreId(to.core.0 % smp), ..to };
             self.batch_for(to).builder.push(META, Term(0), body);
         }
     }
 
-    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
-        for (&to, outgoing) in &mut self.batches {
+    pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
+        for (&to, outgoing) in &mut self.outgoing_batches {
             if !outgoing.builder.is_empty() {
-                outgoing.close_frame(self.versions, self.users_version);
+                outgoing.close_frame(self.cluster_versions, self.users_version);
             }
             if !outgoing.frames.is_empty() {
                 let bytes = std::mem::take(&mut outgoing.frames);
@@ -262,36 +271,38 @@ impl Peers {
             }
         }
         if std::mem::take(&mut self.sent_map) {
-            self.batches.clear();
-        } else if !self.mesh.unwatched_nodes.is_empty() {
-            self.batches.retain(|to, _| !self.mesh.unwatched_nodes.contains(&to.node));
+            self.outgoing_batches.clear();
+        } else if !self.monitoring_scope.unmonitored_nodes.is_empty() {
+            self.outgoing_batches
+                .retain(|to, _| !self.monitoring_scope.unmonitored_nodes.contains(&to.node));
         }
     }
 
     fn batch_for_group(&mut self, node: NodeId, group: GroupId) -> Option<&mut OutgoingBatch> {
-        let smp = self.up.get(&node)?.smp;
-        Some(self.batch_for(PeerCore { node, core: ShardMap::home_core(group, smp) }))
+        let smp = self.up.get(&node)?.core_count;
+        Some(self.batch_for(PeerCore { node, core: ShardMap::core_of_group(group, smp) }))
     }
 
     fn batch_for(&mut self, to: PeerCore) -> &mut OutgoingBatch {
-        let outgoing = self.batches.entry(to).or_default();
-        if outgoing.builder.len_bytes() > BATCH_BYTES {
-            outgoing.close_frame(self.versions, self.users_version);
+        let outgoing = self.outgoing_batches.entry(to).or_default();
+        if outgoing.builder.len_bytes() > BATCH_TARGET_BYTES {
+            outgoing.close_frame(self.cluster_versions, self.users_version);
         }
         outgoing
     }
 }
 
-/// Which nodes this core does not monitor in a large cluster, and whether its node is a relay.
+/// In a large cluster, not all nodes monitor each other. This lists the nodes that this core does not monitor, and
+/// whether its own node relays messages for others.
 #[derive(Default)]
-pub(super) struct PartialMesh {
+pub(super) struct PeerMonitoringScope {
     /// The largest cluster in which every node monitors all others; `None` if there is no limit.
     full_mesh_nodes_max: Option<usize>,
-    /// The nodes that are not monitored, as last reported in `Effects::unwatched_nodes`.
-    pub(super) unwatched_nodes: BTreeSet<NodeId>,
-    /// Whether this node hosts group 0 in a cluster too large for a full mesh, and so relays announcements.
-    is_relay_hub: bool,
-    /// Whether `unwatched_nodes` and `is_relay_hub` must be recomputed at the end of the event-loop turn.
+    /// The nodes that are not monitored, as last reported in `Effects::unmonitored_nodes`.
+    pub(super) unmonitored_nodes: BTreeSet<NodeId>,
+    /// Whether this node relays announcements: shard master nodes do if the cluster is too large for a full mesh.
+    relays_announcements: bool,
+    /// Whether `unmonitored_nodes` and `relays_announcements` must be recomputed at the end of the event-loop turn.
     is_stale: bool,
 }
 
@@ -300,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_with_a_named_incarnation_counts_only_while_up() {
+    fn a_member_configured_with_a_disk_id_is_trusted_only_while_up() {
         let (node, disk, mut peers) = (NodeId(2), Incarnation(7), Peers::default());
         let first = raft::Configuration::new([NodeId(1), node]);
         let named = raft::Configuration { incarnations: vec![(node, disk)], ..first.clone() };

@@ -19,13 +19,13 @@ const LOCAL_WINDOW_BYTES: usize = 1 << 20;
 
 /// How long a core delays replies until a message published by a script is delivered. This also delays other clients,
 /// so it is shorter than a publisher's timeout.
-const SCRIPT_MESSAGE_TIMEOUT: Micros = Micros::from_millis(100);
+const SCRIPT_PUBLISH_TIMEOUT: Micros = Micros::from_millis(100);
 
 /// An endpoint with which a broker exchanges packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Endpoint {
     Gateway,
-    Core(CoreId),
+    LocalCore(CoreId),
     /// Another node's core. The number is taken modulo that node's cores.
     Peer(PeerCore),
 }
@@ -33,14 +33,14 @@ pub(super) enum Endpoint {
 /// The recipient of a fan-out's combined responses.
 #[derive(Clone, Copy)]
 enum FanOutRequester {
-    Ticket(u64),
-    Broker(Endpoint, BatchId),
+    LocalGateway(u64),
+    OtherBroker(Endpoint, BatchId),
 }
 
 /// A batch of Pub/Sub requests that was fanned out, and whose responses are being collected.
 struct FanOutJob {
     requester: FanOutRequester,
-    answers: Vec<PubSubReply>,
+    collected_replies: Vec<PubSubReply>,
     /// The number of destinations that have not acknowledged this job yet.
     pending_acks: usize,
 }
@@ -56,35 +56,36 @@ pub(super) enum NodeStatus {
 #[derive(Default)]
 pub(crate) struct Broker {
     core: CoreId,
-    smp: u16,
+    core_count: u16,
     run_id: u64,
     /// The last ID assigned to a job or batch.
-    last_id: u64,
-    jobs: BTreeMap<u64, FanOutJob>,
+    last_job_or_batch_id: u64,
+    fan_out_jobs: BTreeMap<u64, FanOutJob>,
     /// The outgoing Pub/Sub queues by destination; only those that have something to deliver.
     streams: VecMap<Endpoint, SendQueue>,
     /// For each remote core: the ID of its newest batch and, once that is served, the responses, for deduplication.
-    last_received: VecMap<PeerCore, (BatchId, Option<Vec<PubSubReply>>)>,
+    last_batch_by_remote_core: VecMap<PeerCore, (BatchId, Option<Vec<PubSubReply>>)>,
     pub(super) notifications: KeyspaceEventsConfig,
     /// The subscription filter of each core of this node. A core without a filter gets all messages.
     subscription_filters: VecMap<CoreId, ChannelFilter>,
     /// The IDs of undelivered batches with messages published by scripts, each with its deadline.
-    script_batches: VecDeque<(u64, Time)>,
+    pending_script_batches: VecDeque<(u64, Time)>,
     flush_at: Option<Time>,
     /// The packets to send at the end of the event-loop turn.
     pub(super) packets: Vec<(Endpoint, Packet)>,
     /// The results of the gateway's requests, by ticket; `None` for a rejected request.
-    pub(super) gateway_results: Vec<(u64, Option<Vec<PubSubReply>>)>,
+    pub(super) results_for_gateway: Vec<(u64, Option<Vec<PubSubReply>>)>,
 }
 
 impl Broker {
     /// Creates a broker. `run_id` must differ from the core's previous run ID, and from those of all other cores.
-    pub(crate) fn new(core: CoreId, smp: u16, run_id: u64) -> Self {
-        Self { core, smp, run_id, ..Self::default() }
+    pub(crate) fn new(core: CoreId, core_count: u16, run_id: u64) -> Self {
+        Self { core, core_count, run_id, ..Self::default() }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.flush_at.into_iter().chain(self.script_batches.front().map(|&(_, until)| until)).min()
+        let script_timeout = self.pending_script_batches.front().map(|&(_, until)| until);
+        self.flush_at.into_iter().chain(script_timeout).min()
     }
 
     /// Takes the value of `notify-keyspace-events` that the cluster has stored, if any.
@@ -94,19 +95,20 @@ impl Broker {
 
     /// Records that the batch just submitted has a script's message, which replies must wait for.
     pub(super) fn track_script_batch(&mut self, now: Time) {
-        self.script_batches.push_back((self.last_id, now + SCRIPT_MESSAGE_TIMEOUT));
+        self.pending_script_batches
+            .push_back((self.last_job_or_batch_id, now + SCRIPT_PUBLISH_TIMEOUT));
     }
 
-    /// Returns the ID range of the batches with script messages that some responsive gateway has not received yet.
+    /// Returns the batch IDs of the messages published by scripts that have yet to reach every responsive gateway.
     #[inline]
     pub(crate) fn undelivered_batches(&mut self, now: Time) -> Option<RangeInclusive<u64>> {
-        let &(last, _) = self.script_batches.back()?;
+        let &(last, _) = self.pending_script_batches.back()?;
         let awaited = self.streams.values().filter_map(SendQueue::oldest_unacked).min();
         let is_over = |&mut (number, until): &mut (u64, Time)| {
             until <= now || awaited.is_none_or(|awaited| number < awaited)
         };
-        while self.script_batches.pop_front_if(is_over).is_some() {}
-        Some(self.script_batches.front()?.0..=last)
+        while self.pending_script_batches.pop_front_if(is_over).is_some() {}
+        Some(self.pending_script_batches.front()?.0..=last)
     }
 
     /// Sends requests to these other `nodes`, and to the gateways of this node that may need them.
@@ -120,11 +122,11 @@ impl Broker {
         let core = self.core;
         let peers = nodes.map(|node| Endpoint::Peer(PeerCore { node, core }));
         let endpoints = self.local_destinations(&batch).chain(peers);
-        self.fan_out(now, ticket.map(FanOutRequester::Ticket), endpoints, batch);
+        self.fan_out(now, ticket.map(FanOutRequester::LocalGateway), endpoints, batch);
     }
 
     pub(super) fn refuse(&mut self, now: Time, ticket: u64) {
-        self.gateway_results.push((ticket, None));
+        self.results_for_gateway.push((ticket, None));
         self.flush_at = Some(now);
     }
 
@@ -132,13 +134,13 @@ impl Broker {
         self.flush_at = Some(now);
         match (packet, from) {
             (Packet::Batch(id, batch), Endpoint::Peer(peer)) => {
-                if self.admit_if_new(peer, id) {
+                if self.accept_batch_if_new(peer, id) {
                     let sinks = self.local_destinations(&batch);
-                    self.fan_out(now, Some(FanOutRequester::Broker(from, id)), sinks, batch);
+                    self.fan_out(now, Some(FanOutRequester::OtherBroker(from, id)), sinks, batch);
                 }
             }
             (Packet::Batch(id, batch), _) => {
-                let requester = FanOutRequester::Broker(from, id);
+                let requester = FanOutRequester::OtherBroker(from, id);
                 self.fan_out(now, Some(requester), [Endpoint::Gateway], batch);
             }
             (Packet::Ack(id, _), _) if id.run_id != self.run_id => {}
@@ -151,7 +153,7 @@ impl Broker {
 
     /// Resumes the stream to a node that has come up, and sends it `notify-keyspace-events`, which
     /// a restart would have lost.
-    pub(crate) fn node_up(&mut self, now: Time, node: NodeId) {
+    pub(crate) fn handle_node_up(&mut self, now: Time, node: NodeId) {
         let endpoint = self.endpoint_of(node);
         if let Some(stream) = self.streams.get_mut(&endpoint) {
             stream.resume(now);
@@ -165,14 +167,16 @@ impl Broker {
     /// Sends the queued Pub/Sub batches that are ready, and stops waiting for unresponsive nodes.
     pub(super) fn flush(&mut self, now: Time, contact: impl Fn(NodeId) -> NodeStatus) {
         let (mut released, mut needs_timer) = (Vec::new(), false);
-        self.last_id += 1;
+        self.last_job_or_batch_id += 1;
         self.streams.retain(|&endpoint, stream| {
             let remote =
                 if let Endpoint::Peer(peer) = endpoint { Some(contact(peer.node)) } else { None };
-            if remote.is_some_and(|contact| contact != NodeStatus::Up || stream.is_overdue(now)) {
+            if remote.is_some_and(|contact| contact != NodeStatus::Up || stream.is_ack_overdue(now))
+            {
                 released.append(&mut stream.mark_stalled(now));
             }
-            let mut start = |size| stream.start_batch(now, self.last_id, size, self.notifications);
+            let mut start =
+                |size| stream.start_batch(now, self.last_job_or_batch_id, size, self.notifications);
             let sent = match remote {
                 None => start(LOCAL_WINDOW_BYTES),
                 Some(NodeStatus::Up) => start(REMOTE_WINDOW_BYTES).or_else(|| stream.resend(now)),
@@ -187,21 +191,21 @@ impl Broker {
             !stream.is_fully_acked()
         });
         for job in released {
-            self.add_answers(job, std::iter::empty());
+            self.add_fan_out_replies(job, std::iter::empty());
         }
         self.flush_at = needs_timer.then(|| now + RESEND_AFTER);
     }
 
     /// Returns whether a received Pub/Sub batch is new. A duplicate is acknowledged again.
-    fn admit_if_new(&mut self, from: PeerCore, id: BatchId) -> bool {
-        match self.last_received.get(&from) {
+    fn accept_batch_if_new(&mut self, from: PeerCore, id: BatchId) -> bool {
+        match self.last_batch_by_remote_core.get(&from) {
             Some((last, Some(answers))) if *last == id => {
                 self.packets.push((Endpoint::Peer(from), Packet::Ack(id, answers.clone())));
                 false
             }
             Some((last, _)) if last.run_id == id.run_id && last.number >= id.number => false,
             _ => {
-                self.last_received.insert(from, (id, None));
+                self.last_batch_by_remote_core.insert(from, (id, None));
                 true
             }
         }
@@ -217,24 +221,26 @@ impl Broker {
         for request in batch.requests() {
             match request {
                 Request::Configure(setting) => self.notifications = self.notifications.max(setting),
-                Request::SetFilter(core, interest) => {
+                Request::SetChannelFilter(core, interest) => {
                     _ = self.subscription_filters.insert(core, ChannelFilter(*interest));
                 }
                 _ => {}
             }
         }
-        self.last_id += 1;
-        let (batch, fan_out_job, mut pending_acks) =
-            (Rc::new(batch), requester.map(|_| self.last_id), 0);
-        let id = BatchId { run_id: self.run_id, number: self.last_id };
+        self.last_job_or_batch_id += 1;
+        let (batch, fan_out_job_id, mut pending_acks) =
+            (Rc::new(batch), requester.map(|_| self.last_job_or_batch_id), 0);
+        let id = BatchId { run_id: self.run_id, number: self.last_job_or_batch_id };
         for endpoint in endpoints {
-            let queued = QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job };
+            let queued =
+                QueuedBatch { id, batch: batch.clone(), submitted_at: now, fan_out_job_id };
             pending_acks += usize::from(self.streams.entry(endpoint).or_default().push(queued));
         }
         if let Some(requester) = requester {
             assert!(pending_acks > 0, "the core's own gateway is always awaited");
-            let answers = vec![PubSubReply::default(); batch.count()];
-            self.jobs.insert(self.last_id, FanOutJob { requester, answers, pending_acks });
+            let collected_replies = vec![PubSubReply::default(); batch.count()];
+            let job = FanOutJob { requester, collected_replies, pending_acks };
+            self.fan_out_jobs.insert(id.number, job);
         }
         self.flush_at = Some(now);
     }
@@ -246,45 +252,49 @@ impl Broker {
         let mut answers = answers.into_iter().skip(skipped);
         for queued in batches {
             let own = answers.by_ref().take(queued.batch.count());
-            match queued.fan_out_job {
-                Some(job) => self.add_answers(job, own),
+            match queued.fan_out_job_id {
+                Some(job) => self.add_fan_out_replies(job, own),
                 None => own.for_each(drop),
             }
         }
     }
 
     /// Adds one destination's responses to fan-out job `number`, and completes the job once all have responded.
-    fn add_answers(&mut self, number: u64, answers: impl Iterator<Item = PubSubReply>) {
-        let job = self.jobs.get_mut(&number).expect("a job outlives its parcels");
-        job.answers.iter_mut().zip(answers).for_each(|(sum, answer)| sum.add(answer));
+    fn add_fan_out_replies(&mut self, number: u64, replies: impl Iterator<Item = PubSubReply>) {
+        let job = self.fan_out_jobs.get_mut(&number).expect("a job outlives its parcels");
+        job.collected_replies.iter_mut().zip(replies).for_each(|(sum, answer)| sum.add(answer));
         job.pending_acks -= 1;
         if job.pending_acks > 0 {
             return;
         }
-        let FanOutJob { requester, answers, .. } = self.jobs.remove(&number).expect("found above");
+        let FanOutJob { requester, collected_replies, .. } =
+            self.fan_out_jobs.remove(&number).expect("found above");
         match requester {
-            FanOutRequester::Ticket(ticket) => self.gateway_results.push((ticket, Some(answers))),
-            FanOutRequester::Broker(endpoint, id) => {
+            FanOutRequester::LocalGateway(ticket) => {
+                self.results_for_gateway.push((ticket, Some(collected_replies)));
+            }
+            FanOutRequester::OtherBroker(endpoint, id) => {
                 if let Endpoint::Peer(peer) = endpoint
                     && let Some((_, kept)) =
-                        self.last_received.get_mut(&peer).filter(|it| it.0 == id)
+                        self.last_batch_by_remote_core.get_mut(&peer).filter(|it| it.0 == id)
                 {
-                    *kept = Some(answers.clone());
+                    *kept = Some(collected_replies.clone());
                 }
-                self.packets.push((endpoint, Packet::Ack(id, answers)));
+                self.packets.push((endpoint, Packet::Ack(id, collected_replies)));
             }
         }
     }
 
     /// The core's own gateway, and the node's other cores that may need `batch`.
     fn local_destinations(&self, batch: &Batch) -> impl Iterator<Item = Endpoint> + use<> {
-        let bits = if self.subscription_filters.is_empty() { None } else { filter_bits(batch) };
+        let has_filters = !self.subscription_filters.is_empty();
+        let bits = if has_filters { subscription_filter_bits(batch) } else { None };
         let endpoint_for = |core| match (self.subscription_filters.get(&core), &bits) {
             _ if core == self.core => Some(Endpoint::Gateway),
             (Some(interest), Some(bits)) if !bits.iter().any(|&it| interest.contains(it)) => None,
-            _ => Some(Endpoint::Core(core)),
+            _ => Some(Endpoint::LocalCore(core)),
         };
-        (0..self.smp).map(CoreId).filter_map(endpoint_for).collect::<Vec<_>>().into_iter()
+        (0..self.core_count).map(CoreId).filter_map(endpoint_for).collect::<Vec<_>>().into_iter()
     }
 
     const fn endpoint_of(&self, node: NodeId) -> Endpoint {
@@ -293,12 +303,14 @@ impl Broker {
 }
 
 /// Returns the subscription filter bits that a batch's messages may match; `None` if every gateway needs the batch.
-fn filter_bits(batch: &Batch) -> Option<Vec<usize>> {
+fn subscription_filter_bits(batch: &Batch) -> Option<Vec<usize>> {
     let mut bits = Vec::new();
     for request in batch.requests() {
         let Request::Publish(kind, channel, _) = request else { return None };
-        bits.push(ChannelFilter::bit_of(kind, channel));
-        bits.extend((kind == Kind::Channel).then(|| ChannelFilter::bit_of(Kind::Pattern, b"")));
+        bits.push(ChannelFilter::subscription_bit_index(kind, channel));
+        if kind == Kind::Channel {
+            bits.push(ChannelFilter::subscription_bit_index(Kind::Pattern, b""));
+        }
     }
     Some(bits)
 }

@@ -1,8 +1,8 @@
-//! Publishes the keyspace events and the scripts' messages of applied entries.
+//! Publishes the keyspace events, and the scripts' `PUBLISH` messages, that applying log entries produces.
 //!
-//! All replicas apply an entry, and again after a restart. Only the process that led the entry's term publishes its
-//! events, even if it has stepped down since. Entries of secondary lanes use the term of the last entry of the group's
-//! own log.
+//! Every replica applies each entry, and again after a restart. To avoid duplicates, only the process that was leader
+//! in the entry's term publishes, even if it has since stepped down. In a group with several Raft logs, the term of the
+//! last entry of its first log decides.
 
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_base::{Micros, Term, Time};
@@ -19,23 +19,23 @@ const BATCH_BYTES: usize = 64 << 10;
 #[derive(Default)]
 pub(crate) struct KeyEventPublisher {
     /// The last Raft term in which this replica was leader since the process started.
-    led_term: Option<Term>,
-    /// The term of the last entry applied of the group's own log; unknown after a snapshot.
+    last_term_as_leader: Option<Term>,
+    /// The term of the last applied entry, not counting a multi-leader group's extra logs. `None` after a snapshot.
     applied_term: Option<Term>,
 }
 
 impl KeyEventPublisher {
-    pub(crate) const fn state_replaced(&mut self) {
+    pub(crate) const fn on_state_machine_replaced(&mut self) {
         self.applied_term = None;
     }
 
     /// Records that the replica leads `term`. This is always called before any entry of that term is durable.
     pub(crate) const fn record_leadership(&mut self, term: Term) {
-        self.led_term = Some(term);
+        self.last_term_as_leader = Some(term);
     }
 
-    /// Sets whether `machine` records keyspace events for the next entry. `term` is that entry's term, or `None` if it
-    /// comes from a secondary lane.
+    /// Enables keyspace events for the next entry only if this replica was the leader in that entry's `term`. `term` is
+    /// `None` for entries from a multi-leader group's extra logs; the previous term then applies.
     #[inline]
     pub(crate) fn set_event_recording(
         &mut self,
@@ -43,11 +43,11 @@ impl KeyEventPublisher {
         broker: &Broker,
         term: Option<Term>,
     ) {
-        let (Self { led_term, applied_term }, setting) = (self, &broker.notifications);
+        let (Self { last_term_as_leader, applied_term }, setting) = (self, &broker.notifications);
         *applied_term = term.or(*applied_term);
         let classes =
             if setting.has_class(b'K') || setting.has_class(b'E') { setting.classes } else { 0 };
-        let is_own_term = led_term.is_some() && led_term == applied_term;
+        let is_own_term = last_term_as_leader.is_some() && last_term_as_leader == applied_term;
         machine.set_notification_classes(is_own_term.then_some(classes));
     }
 }

@@ -13,17 +13,17 @@ use crate::peers::Peers;
 #[derive(Clone, Copy)]
 pub(crate) struct ClusterNodes<'a> {
     pub local_node: NodeId,
-    pub map: &'a ShardMap,
+    pub shard_map: &'a ShardMap,
     pub peers: &'a Peers,
 }
 
 impl Broker {
     pub(crate) fn handle_gateway(&mut self, nodes: ClusterNodes<'_>, now: Time, message: ToBroker) {
         match message {
-            ToBroker::BatchServed(id, answers) => {
+            ToBroker::BatchReplies(id, answers) => {
                 self.receive(now, Endpoint::Gateway, Packet::Ack(id, answers));
             }
-            ToBroker::Submit(ticket, _, batch) if nodes.cannot_receive(&batch, now) => {
+            ToBroker::Submit(ticket, _, batch) if nodes.batch_needs_newer_version(&batch, now) => {
                 self.refuse(now, ticket);
             }
             ToBroker::Submit(ticket, audience, batch) => {
@@ -33,7 +33,7 @@ impl Broker {
     }
 
     pub(crate) fn handle_core_packet(&mut self, now: Time, from: CoreId, packet: Packet) {
-        self.receive(now, Endpoint::Core(from), packet);
+        self.receive(now, Endpoint::LocalCore(from), packet);
     }
 
     pub(crate) fn handle_peer_packet(&mut self, now: Time, from: PeerCore, bytes: &[u8]) {
@@ -43,7 +43,7 @@ impl Broker {
         }
     }
 
-    /// At the end of an event-loop turn: sends the broker's packets and outcomes, if any are due.
+    /// Sends any due Pub/Sub packets and request results. Called at the end of each event-loop iteration.
     #[inline]
     pub(crate) fn flush_if_due(
         &mut self,
@@ -58,8 +58,9 @@ impl Broker {
     }
 
     fn send_all(&mut self, peers: &mut Peers, map: &ShardMap, now: Time, effects: &mut Effects) {
-        let understands =
-            |node| peers.supported_version(node).max(peers.versions.in_force).rules().has_pubsub();
+        let understands = |node| {
+            peers.supported_version(node).max(peers.cluster_versions.in_force).rules().has_pubsub()
+        };
         self.flush(now, |node| match map.node(node) {
             Some(_) if peers.is_up(node) && understands(node) => NodeStatus::Up,
             Some(_) => NodeStatus::Down,
@@ -68,10 +69,10 @@ impl Broker {
         for (endpoint, packet) in self.packets.drain(..) {
             match (endpoint, packet) {
                 (Endpoint::Gateway, Packet::Batch(id, batch)) => {
-                    effects.pubsub.push(ToGateway::ServeBatch(id, batch));
+                    effects.pubsub.push(ToGateway::RequestBatch(id, batch));
                 }
                 (Endpoint::Gateway, Packet::Ack(..)) => unreachable!("a gateway submits by ticket"),
-                (Endpoint::Core(to), packet) => {
+                (Endpoint::LocalCore(to), packet) => {
                     let message = CoreMessage::PubSub(Box::new(packet));
                     effects.core_sends.push(CoreSend { to, message });
                 }
@@ -80,9 +81,9 @@ impl Broker {
                 }
             }
         }
-        effects.pubsub.extend(self.gateway_results.drain(..).map(|(ticket, answers)| {
-            answers
-                .map_or(ToGateway::Refused(ticket), |answers| ToGateway::BatchDone(ticket, answers))
+        effects.pubsub.extend(self.results_for_gateway.drain(..).map(|(ticket, answers)| {
+            let Some(answers) = answers else { return ToGateway::Refused(ticket) };
+            ToGateway::BatchDone(ticket, answers)
         }));
     }
 
@@ -96,10 +97,10 @@ impl Broker {
     ) {
         let (all, members): (&[_], &[NodeId]) = match audience {
             Recipients::Node => (&[], &[]),
-            Recipients::Group(group) if let Some(info) = nodes.map.group(group) => {
+            Recipients::GroupMembers(group) if let Some(info) = nodes.shard_map.group(group) => {
                 (&[], &info.members)
             }
-            Recipients::Group(_) | Recipients::Cluster => (&nodes.map.nodes, &[]),
+            Recipients::GroupMembers(_) | Recipients::Cluster => (&nodes.shard_map.nodes, &[]),
         };
         let all = all.iter().map(|node| node.id).chain(members.iter().copied());
         self.submit(now, ticket, all.filter(|&node| node != nodes.local_node), batch);
@@ -107,19 +108,20 @@ impl Broker {
 }
 
 impl ClusterNodes<'_> {
-    fn cannot_receive(self, batch: &Batch, now: Time) -> bool {
+    fn batch_needs_newer_version(self, batch: &Batch, now: Time) -> bool {
         if batch.long_message().is_some() {
-            return !self.peers.versions.in_force.rules().has_long_messages();
+            return !self.peers.cluster_versions.in_force.rules().has_long_messages();
         }
         self.is_upgrade_pending(now)
             && matches!(batch.requests().next(), Some(Request::Publish(..)))
     }
 
-    /// Whether the cluster stays at a version without Pub/Sub. A new cluster has such a version
-    /// too, but only for a moment.
+    /// Whether Pub/Sub is unavailable until the cluster is upgraded. Returns false shortly after a node has come up,
+    /// because a new cluster also starts at an old version, and upgrades within moments.
     fn is_upgrade_pending(self, now: Time) -> bool {
-        let last_up_at = || self.map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
-        !self.peers.versions.in_force.rules().has_pubsub()
+        let last_up_at =
+            || self.shard_map.nodes.iter().filter_map(|it| self.peers.up_since(it.id)).max();
+        !self.peers.cluster_versions.in_force.rules().has_pubsub()
             && last_up_at().is_some_and(|at| now.since(at) >= UNREACHABLE_QUEUE_TTL)
     }
 }

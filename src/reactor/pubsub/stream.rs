@@ -13,8 +13,8 @@ use sunstar_wire::pubsub::{Batch, BatchId, KeyspaceEventsConfig, PubSubReply, Re
 
 /// The bytes that may be queued. Beyond that, the oldest requests that no publisher waits for are dropped.
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
-/// The bytes of long messages that may be queued. They are counted apart from other requests.
-const LONG_QUEUED_BYTES_MAX: usize = LONG_VALUE_MAX + QUEUED_BYTES_MAX;
+/// The most bytes of long (chunked) Pub/Sub messages that may be queued. Other requests have a separate limit.
+const LONG_MESSAGE_QUEUE_BYTES_MAX: usize = LONG_VALUE_MAX + QUEUED_BYTES_MAX;
 /// The approximate memory overhead of a queued Pub/Sub batch, in bytes.
 const QUEUED_BATCH_OVERHEAD: usize = 128;
 
@@ -30,8 +30,8 @@ pub(super) struct QueuedBatch {
     pub(super) id: BatchId,
     pub(super) batch: Rc<Batch>,
     pub(super) submitted_at: Time,
-    /// The ID of the fan-out job that combines this destination's responses with those of the other destinations.
-    pub(super) fan_out_job: Option<u64>,
+    /// If the requests went to several destinations, the ID of the job that combines all their responses.
+    pub(super) fan_out_job_id: Option<u64>,
 }
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ pub(super) struct SendQueue {
     /// If a long message with subscribers is first in the queue: the number of its bytes that are acknowledged.
     acked_bytes: Option<usize>,
     in_flight: Option<InFlightBatch>,
-    /// When the newest dropped Pub/Sub request was queued, until the destination has acknowledged the loss.
+    /// When the last dropped Pub/Sub request had been queued. Cleared once the destination acknowledges the loss.
     newest_dropped_at: Option<Time>,
     /// Whether the destination is unresponsive, so that no publisher waits for it.
     is_stalled: bool,
@@ -55,9 +55,9 @@ struct InFlightBatch {
     number: u64,
     batch: Batch,
     /// The number of queued batches combined into this one, not counting a leading notice of dropped messages.
-    combined_batches: usize,
-    /// If this batch ends partway through a large message: the bytes of that message sent so far, including this batch.
-    partial_bytes_sent: Option<usize>,
+    merged_batch_count: usize,
+    /// If a large message continues in the next batch: how many of its bytes were sent, up to the end of this batch.
+    partial_message_bytes_sent: Option<usize>,
     /// When the newest dropped Pub/Sub request was queued, if this batch reports a loss.
     newest_dropped_at: Option<Time>,
     started_at: Time,
@@ -69,13 +69,13 @@ impl QueuedBatch {
         self.batch.size() + QUEUED_BATCH_OVERHEAD
     }
 
-    /// Appends to `batch` the chunk of this long message that follows its first `sent` bytes. Returns the total bytes
-    /// then sent, or `None` after the last chunk.
+    /// Appends the next chunk of a long Pub/Sub message to `batch`, given that `sent` bytes are sent already. Returns
+    /// the new number of sent bytes, or `None` after the last chunk.
     fn push_chunk(&self, sent: Option<usize>, size: usize, batch: &mut Batch) -> Option<usize> {
         let (kind, channel, message) = self.batch.long_message().expect("the caller has looked");
         let narrow = |bytes| u32::try_from(bytes).expect("the length of a blob");
         let Some(start) = sent else {
-            batch.push(Request::Begin(self.id, kind, channel, narrow(message.len())));
+            batch.push(Request::BeginLongMessage(self.id, kind, channel, narrow(message.len())));
             return Some(0);
         };
         let end = message.len().min(start + size);
@@ -91,11 +91,12 @@ impl QueuedBatch {
 impl SendQueue {
     /// Queues a batch of Pub/Sub requests. Returns whether its publisher must wait for this destination.
     pub(super) fn push(&mut self, mut queued: QueuedBatch) -> bool {
-        queued.fan_out_job.take_if(|_| self.is_stalled);
-        let is_awaited = queued.fan_out_job.is_some();
-        *self.byte_counter(&queued) += queued.memory_cost();
+        queued.fan_out_job_id.take_if(|_| self.is_stalled);
+        let is_awaited = queued.fan_out_job_id.is_some();
+        *self.queued_bytes_counter_for(&queued) += queued.memory_cost();
         self.queue.push_back(queued);
-        while (self.bytes > QUEUED_BYTES_MAX || self.long_message_bytes > LONG_QUEUED_BYTES_MAX)
+        while (self.bytes > QUEUED_BYTES_MAX
+            || self.long_message_bytes > LONG_MESSAGE_QUEUE_BYTES_MAX)
             && self.drop_oldest(|_| true)
         {}
         is_awaited
@@ -115,24 +116,24 @@ impl SendQueue {
         // Resend `notify-keyspace-events` after a loss, because a dropped request may have changed it.
         let report = |at| [Request::MessagesLost(now.since(at)), Request::Configure(setting)];
         let mut batch: Batch = self.newest_dropped_at.into_iter().flat_map(report).collect();
-        let (mut combined_batches, mut partial_bytes_sent) = (0, None);
+        let (mut merged_batch_count, mut partial_message_bytes_sent) = (0, None);
         if let Some(queued) = self.queue.front().filter(|it| it.has_long_message()) {
-            (combined_batches, partial_bytes_sent) =
+            (merged_batch_count, partial_message_bytes_sent) =
                 (1, queued.push_chunk(self.acked_bytes, size, &mut batch));
         } else {
-            while let Some(queued) = self.queue.get(combined_batches)
+            while let Some(queued) = self.queue.get(merged_batch_count)
                 && batch.size() < size
                 && !queued.has_long_message()
             {
                 batch.append(&queued.batch);
-                combined_batches += 1;
+                merged_batch_count += 1;
             }
         }
         self.in_flight = Some(InFlightBatch {
             number,
             batch: batch.clone(),
-            combined_batches,
-            partial_bytes_sent,
+            merged_batch_count,
+            partial_message_bytes_sent,
             newest_dropped_at: self.newest_dropped_at,
             started_at: now,
             resend_at: now + RESEND_AFTER,
@@ -161,31 +162,31 @@ impl SendQueue {
         let has_subscribers = answers.len() == in_flight.batch.count()
             && answers.last().is_some_and(|it| it.match_count > 0);
         self.acked_bytes = in_flight
-            .partial_bytes_sent
-            .filter(|&sent| in_flight.combined_batches > 0 && (sent > 0 || has_subscribers));
-        let done = if self.acked_bytes.is_some() { 0 } else { in_flight.combined_batches };
+            .partial_message_bytes_sent
+            .filter(|&sent| in_flight.merged_batch_count > 0 && (sent > 0 || has_subscribers));
+        let done = if self.acked_bytes.is_some() { 0 } else { in_flight.merged_batch_count };
         let batches: Vec<_> = self.queue.drain(..done).collect();
         for queued in &batches {
-            *self.byte_counter(queued) -= queued.memory_cost();
+            *self.queued_bytes_counter_for(queued) -= queued.memory_cost();
         }
         let own: usize = batches.iter().map(|queued| queued.batch.count()).sum();
         Some((batches, in_flight.batch.count() - own))
     }
 
-    pub(super) fn is_overdue(&self, now: Time) -> bool {
+    pub(super) fn is_ack_overdue(&self, now: Time) -> bool {
         self.in_flight.as_ref().is_some_and(|it| now.since(it.started_at) >= ACK_TIMEOUT)
     }
 
-    /// Marks the destination as unresponsive and drops expired batches. Returns the IDs of the Pub/Sub fan-out jobs
-    /// that stop waiting for it.
+    /// Marks the destination as unresponsive, and drops the batches that have been queued for too long. Returns the IDs
+    /// of the Pub/Sub broadcasts that should no longer wait for its response.
     pub(super) fn mark_stalled(&mut self, now: Time) -> Vec<u64> {
         let mut jobs = Vec::new();
         if !std::mem::replace(&mut self.is_stalled, true) {
-            jobs.extend(self.queue.iter_mut().filter_map(|queued| queued.fan_out_job.take()));
+            jobs.extend(self.queue.iter_mut().filter_map(|queued| queued.fan_out_job_id.take()));
         }
         let has_expired = |since| now.since(since) >= UNREACHABLE_QUEUE_TTL;
         while self.drop_oldest(|queued| has_expired(queued.submitted_at)) {}
-        self.in_flight.take_if(|it| it.combined_batches == 0 && has_expired(it.started_at));
+        self.in_flight.take_if(|it| it.merged_batch_count == 0 && has_expired(it.started_at));
         if self.queue.is_empty() {
             self.queue.shrink_to_fit();
         }
@@ -215,19 +216,19 @@ impl SendQueue {
         self.queue.is_empty() && self.newest_dropped_at.is_none()
     }
 
-    fn byte_counter(&mut self, queued: &QueuedBatch) -> &mut usize {
+    fn queued_bytes_counter_for(&mut self, queued: &QueuedBatch) -> &mut usize {
         if queued.has_long_message() { &mut self.long_message_bytes } else { &mut self.bytes }
     }
 
-    /// Drops the oldest queued batch if no job awaits it and the predicate `may_drop` accepts it. A batch in flight may
-    /// still arrive, but counts as lost, and is never resent under another number.
+    /// Drops the oldest queued batch if nothing waits for its response and `may_drop` allows it. If the batch was
+    /// already sent it may still arrive, but it counts as lost and is never resent under a new sequence number.
     fn drop_oldest(&mut self, may_drop: impl Fn(&QueuedBatch) -> bool) -> bool {
-        let oldest = self.queue.pop_front_if(|it| it.fan_out_job.is_none() && may_drop(it));
+        let oldest = self.queue.pop_front_if(|it| it.fan_out_job_id.is_none() && may_drop(it));
         let Some(queued) = oldest else { return false };
-        *self.byte_counter(&queued) -= queued.memory_cost();
+        *self.queued_bytes_counter_for(&queued) -= queued.memory_cost();
         (self.newest_dropped_at, self.acked_bytes) = (Some(queued.submitted_at), None);
         if let Some(in_flight) = &mut self.in_flight {
-            in_flight.combined_batches = in_flight.combined_batches.saturating_sub(1);
+            in_flight.merged_batch_count = in_flight.merged_batch_count.saturating_sub(1);
         }
         true
     }

@@ -23,7 +23,7 @@ struct Network {
     /// The channels of the messages that each gateway got, and `lost` for each loss.
     received: BTreeMap<PeerCore, Vec<String>>,
     /// The concatenated chunks of long messages that each gateway received.
-    received_chunks: BTreeMap<PeerCore, Vec<u8>>,
+    long_message_bytes: BTreeMap<PeerCore, Vec<u8>>,
     receiver_counts: Vec<u32>,
     /// If set, packets to node 3 are dropped, and the failure detector reports this status for it.
     partition: Option<NodeStatus>,
@@ -53,7 +53,7 @@ impl Network {
         self.partition = None;
         let node = NodeId(node.into());
         for (_, broker) in self.brokers.iter_mut().filter(|(own, _)| own.node != node) {
-            broker.node_up(self.now, node);
+            broker.handle_node_up(self.now, node);
         }
     }
 
@@ -79,7 +79,7 @@ impl Network {
                         self.partition.filter(|_| node.0 == 3).unwrap_or(NodeStatus::Up)
                     });
                     sent.extend(broker.packets.drain(..).map(|(to, packet)| (own, to, packet)));
-                    let results = broker.gateway_results.drain(..);
+                    let results = broker.results_for_gateway.drain(..);
                     self.receiver_counts.extend(results.map(|it| it.1.unwrap()[0].match_count));
                 }
             }
@@ -94,10 +94,11 @@ impl Network {
             Endpoint::Gateway => {
                 let Packet::Batch(id, batch) = packet else { panic!("{packet:?}") };
                 let received = self.received.entry(from).or_default();
-                let chunks = self.received_chunks.entry(from).or_default();
+                let chunks = self.long_message_bytes.entry(from).or_default();
                 let answers = batch.requests().map(|request| {
                     match request {
-                        Request::Publish(_, channel, _) | Request::Begin(_, _, channel, _) => {
+                        Request::Publish(_, channel, _)
+                        | Request::BeginLongMessage(_, _, channel, _) => {
                             received.push(channel.escape_ascii().to_string());
                         }
                         Request::Chunk(_, _, bytes) => chunks.extend_from_slice(bytes),
@@ -105,17 +106,17 @@ impl Network {
                         _ => {}
                     }
                     let counts = match request {
-                        // Node 2 has no subscriber of long messages.
-                        Request::Begin(..) | Request::Chunk(..) => from.node.0 != 2,
+                        // Node 2 reports no subscriber for messages that arrive in chunks.
+                        Request::BeginLongMessage(..) | Request::Chunk(..) => from.node.0 != 2,
                         _ => matches!(request, Request::Publish(..)),
                     };
                     PubSubReply { match_count: counts.into(), ..PubSubReply::default() }
                 });
                 self.packets.push((self.now, from, to, Packet::Ack(id, answers.collect())));
             }
-            Endpoint::Core(core) => {
+            Endpoint::LocalCore(core) => {
                 let to = PeerCore { core, ..from };
-                self.packets.push((self.now, to, Endpoint::Core(from.core), packet));
+                self.packets.push((self.now, to, Endpoint::LocalCore(from.core), packet));
             }
             Endpoint::Peer(to) if to.node.0 == 3 && self.partition.is_some() => {}
             Endpoint::Peer(to) => {
@@ -222,7 +223,7 @@ fn long_message() -> Vec<u8> {
 }
 
 #[test]
-fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
+fn a_long_message_stays_in_order_and_is_sent_only_to_subscribers() {
     for seed in 0..3 {
         let faults = (seed > 0).then(|| fastrand::Rng::with_seed(seed));
         let mut network = Network { faults, ..Network::new() };
@@ -237,7 +238,7 @@ fn a_long_message_keeps_its_place_and_goes_only_where_it_has_subscribers() {
         for (core, received) in &network.received {
             assert_eq!(received, &["before", "long", "after"], "seed {seed}");
             let expected = if core.node.0 == 2 { &[][..] } else { &message };
-            assert!(network.received_chunks[core] == expected, "seed {seed}: {core}");
+            assert!(network.long_message_bytes[core] == expected, "seed {seed}: {core}");
         }
     }
 }
@@ -248,7 +249,7 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
         let (mut network, message) = (Network::new(), long_message());
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"long", &message));
         network.run_for(SHORT_WAIT);
-        let partial_len = network.received_chunks[&peer(3, 1)].len();
+        let partial_len = network.long_message_bytes[&peer(3, 1)].len();
         assert!((1..message.len() / 2).contains(&partial_len), "{partial_len}");
         network.partition = Some(NodeStatus::Down);
         network.run_for(outage);
@@ -256,7 +257,7 @@ fn a_long_message_goes_on_after_a_short_outage_and_is_reported_lost_after_a_long
         network.submit(peer(1, 0), Some(0), Request::Publish(Kind::Channel, b"next", &message));
         network.run_for(UNREACHABLE_QUEUE_TTL);
         let (received, chunks) =
-            (network.received[&peer(3, 1)].join(" "), &network.received_chunks[&peer(3, 1)]);
+            (network.received[&peer(3, 1)].join(" "), &network.long_message_bytes[&peer(3, 1)]);
         assert_eq!(received, if is_lost { "long lost next" } else { "long next" });
         assert!(chunks.ends_with(&message) && is_lost != (*chunks == message.repeat(2)));
         assert_eq!(network.receiver_counts, [1, 4]);
@@ -276,8 +277,8 @@ fn a_message_skips_the_cores_that_do_not_listen() {
     let mut network = Network::new();
     for (core, kind) in [(1, Kind::Channel), (2, Kind::Pattern)] {
         let mut interest = ChannelFilter::NONE;
-        interest.insert(ChannelFilter::bit_of(kind, b"a"));
-        let batch = Request::SetFilter(CoreId(core), &interest.0).into();
+        interest.insert(ChannelFilter::subscription_bit_index(kind, b"a"));
+        let batch = Request::SetChannelFilter(CoreId(core), &interest.0).into();
         let broker = network.brokers.get_mut(&peer(3, core)).unwrap();
         broker.submit(Time(0), None, std::iter::empty(), batch);
     }

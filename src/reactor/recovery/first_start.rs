@@ -1,8 +1,8 @@
 //! Logs which nodes a group waits for at its first start.
 //!
-//! A group forms when all its first members have met once, since a blank disk may have been wiped
-//! (`raft::Doubt::Blank`). From then on any majority will do. An operator who starts fewer nodes
-//! than the group has members must be told what it waits for, or would think that it hangs.
+//! A node cannot tell a new disk from a wiped one (`raft::Doubt::Blank`), so a group forms only once all its initial
+//! members have met. From then on any majority will do. Without this message, an operator who starts only some of them
+//! would think that the group hangs.
 
 use sunstar_base::collections::VecSet;
 use sunstar_base::{Index, Micros, NodeId, Term, Time};
@@ -12,12 +12,12 @@ use crate::host::Host;
 use crate::replica::Replica;
 
 /// How long a new cluster's nodes may take to connect before the wait for them is logged.
-const FIRST_LOG_DELAY: Micros = Micros::from_secs(1);
+const LOG_WAIT_FOR_NODES_AFTER: Micros = Micros::from_secs(1);
 
 /// How often to log again which nodes a new group waits for.
 const LOG_INTERVAL: Micros = Micros::from_secs(10);
 
-/// The timer for logging the nodes that new groups wait for; `None` once no group waits.
+/// Periodically logs which nodes the new groups still wait for. The timer is `None` once no group waits.
 #[derive(Debug)]
 pub(crate) struct FirstStart {
     next_log_message_at: Option<Time>,
@@ -25,15 +25,15 @@ pub(crate) struct FirstStart {
 
 impl FirstStart {
     pub(crate) fn new(now: Time) -> Self {
-        Self { next_log_message_at: Some(now + FIRST_LOG_DELAY) }
+        Self { next_log_message_at: Some(now + LOG_WAIT_FOR_NODES_AFTER) }
     }
 
-    /// Logs the nodes that this core waits for. It needs no timer, since blank replicas tick once per election timeout.
+    /// Logs the nodes that new groups still wait for. Raft wakes the core every election timeout, so no timer is needed.
     pub(crate) fn log_awaited_nodes(&mut self, host: &Host, now: Time) {
         if self.next_log_message_at.is_none_or(|at| now < at) {
             return;
         }
-        let blank = || host.replicas.iter().filter(|replica| replica.is_blank());
+        let blank = || host.replicas.iter().filter(|replica| replica.has_blank_disk());
         let groups = blank().count();
         let awaited: VecSet<NodeId> = blank().flat_map(|replica| replica.raft.unheard()).collect();
         self.next_log_message_at = (groups > 0).then(|| now + LOG_INTERVAL);
@@ -52,15 +52,15 @@ impl FirstStart {
 
 impl Replica {
     /// Whether the replica's disk is blank, so that this may be its group's first start.
-    fn is_blank(&self) -> bool {
+    fn has_blank_disk(&self) -> bool {
         self.is_hosted() && self.raft.doubt() == Some(Doubt::Blank)
     }
 
-    /// Logs that a replica which may have lost data is repaired, unless this was the group's first start.
-    pub(crate) fn log_repair(&self) {
+    /// Logs that a replica has recovered from possible data loss, unless it was empty only because its group is new.
+    pub(crate) fn log_repair_completed(&self) {
         let (term, last) = (self.raft.term(), self.raft.last_index());
         let is_first_start = term == Term(0) && last == Index::ZERO;
-        if self.output.doubt_ended && !is_first_start {
+        if self.raft_output.doubt_ended && !is_first_start {
             tracing::info!(group = %self.group, "repaired: the replica counts again");
         }
     }

@@ -17,39 +17,40 @@ use crate::replica::Replica;
 /// The data of one group that a disk may have lost.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DataLosses {
-    /// The kind of data that the log may have lost, recorded at an earlier start or detected at this one.
-    log_loss: Option<Doubt>,
+    /// What this replica's log may have lost, such as entries or votes, as detected at this or an earlier startup.
+    log_loss_kind: Option<Doubt>,
     /// Whether some loss was found at this start, and so is not recorded yet.
-    has_unrecorded: bool,
+    has_unrecorded_loss: bool,
     /// Whether the newest snapshot is lost, and the log alone cannot rebuild the state.
     snapshot_lost: bool,
 }
 
 impl DataLosses {
-    /// Returns the losses of a disk with no record of a group. Only for groups with other founders, which remember this
-    /// replica's votes and acknowledgements. A sole voter has nobody to ask.
+    /// Returns what an empty disk must be assumed to have lost of a group. Use it only if the group has other initial
+    /// members: they remember this replica's votes and acknowledgements, whereas a sole voter could never recover them.
     pub(super) fn for_blank_disk() -> Self {
-        let log_loss = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
-        Self { log_loss, has_unrecorded: log_loss.is_some(), snapshot_lost: false }
+        let log_loss_kind = Some(Doubt::Blank).filter(|_| !is_planted(PlantedBug::BlankDiskVotes));
+        Self { log_loss_kind, has_unrecorded_loss: log_loss_kind.is_some(), snapshot_lost: false }
     }
 
     /// Determines the data losses from a group's recovered `log`. `snapshot` is true if its newest snapshot is damaged.
     pub(super) fn from_log(log: &RecoveredGroup, snapshot: bool) -> Self {
-        // A lost snapshot does not matter for a group that left this node, because only its votes are kept.
-        let snapshot = snapshot && !log.retired && !is_log_self_contained(log);
+        // Ignore a lost snapshot if this node has left the group: it then needs only its Raft vote, and no data.
+        let snapshot = snapshot && !log.is_retired && !is_log_self_contained(log);
         let snapshot = snapshot && !is_planted(PlantedBug::LostSnapshotIgnored);
-        let has_unrecorded = log.entries_lost || log.votes_lost || snapshot;
-        Self { log_loss: log.loss_kind().map(loss_kind), has_unrecorded, snapshot_lost: snapshot }
+        let has_unrecorded_loss = log.entries_lost || log.votes_lost || snapshot;
+        let log_loss_kind = log.loss_kind().map(loss_kind);
+        Self { log_loss_kind, has_unrecorded_loss, snapshot_lost: snapshot }
     }
 
     pub(super) fn kind(self) -> Option<Doubt> {
-        self.log_loss.or(self.snapshot_lost.then_some(Doubt::Entries))
+        self.log_loss_kind.or(self.snapshot_lost.then_some(Doubt::Entries))
     }
 
     /// Builds the log record of a newly detected data loss, if any. The log resumes after index `last`.
     pub(super) fn to_log_record(self, last: Index) -> Option<LossRecord> {
-        let kind = self.kind().filter(|_| self.has_unrecorded).map(encode_loss_kind)?;
-        Some(LossRecord { kind, resume_after: last })
+        let kind = self.kind().filter(|_| self.has_unrecorded_loss).map(encode_loss_kind)?;
+        Some(LossRecord { kind, resume_after_index: last })
     }
 
     /// Whether the log cannot continue the snapshot that ends at `after`, because the next entries or the log's base
@@ -70,20 +71,22 @@ fn is_log_self_contained(log: &RecoveredGroup) -> bool {
         && log.entries.first().map_or(is_loss_recorded, |first| first.index == Index::ZERO.next())
 }
 
-/// Returns the log assumed on an empty disk for a group that this node joined after its founding. The replica is
-/// created when a leader writes to it, but may have lost data, since an earlier one may have existed.
-pub(super) fn log_for_blank_disk() -> RecoveredGroup {
+/// Returns the log state to assume on an empty disk, for a group of which this node was not an initial member. The
+/// replica is created once a leader contacts it, and assumes data loss, since it may have existed on an earlier disk.
+pub(super) fn assumed_log_for_blank_disk() -> RecoveredGroup {
     let data_loss = DataLosses::for_blank_disk().to_log_record(Index::ZERO);
-    RecoveredGroup { retired: true, data_loss, ..RecoveredGroup::default() }
+    RecoveredGroup { is_retired: true, data_loss, ..RecoveredGroup::default() }
 }
 
-/// Returns what a removed replica must assume it has lost if it is added again. This matches the log's record.
-pub(crate) fn loss_after_retiring(before: Option<Doubt>) -> Option<Doubt> {
-    LossRecord::for_retired_group(before.map(loss_record)).map(|record| loss_kind(record.kind))
+/// Returns the data loss (entries or votes) that a removed replica must assume if it rejoins its group. The log records
+/// the same loss for the removal.
+pub(crate) fn assumed_loss_after_removal(before: Option<Doubt>) -> Option<Doubt> {
+    LossRecord::for_retired_group(before.map(data_loss_log_record))
+        .map(|record| loss_kind(record.kind))
 }
 
 /// Logs recovery instructions for damaged replicas that know no other voter, and so may never be repaired.
-pub(super) fn report_sole_voters(node: NodeId, replicas: &[Replica]) {
+pub(super) fn warn_of_damaged_sole_voters(node: NodeId, replicas: &[Replica]) {
     let is_stranded = |replica: &&Replica| {
         matches!(replica.raft.doubt(), Some(Doubt::Entries | Doubt::Votes))
             && replica.raft.configuration().voters == [node]
@@ -109,14 +112,14 @@ impl Replica {
                 "the disk lacks entries that this replica has acknowledged, as after a return to an earlier copy: it \
                  does not vote until it is repaired"
             );
-            core.persistence.log_mut().stage_data_loss(self.group, loss_record(loss));
+            core.persistence.log_mut().stage_data_loss(self.group, data_loss_log_record(loss));
         }
     }
 }
 
 /// Builds a log record of possible data loss that truncates no entries.
-fn loss_record(loss: Doubt) -> LossRecord {
-    LossRecord { kind: encode_loss_kind(loss), resume_after: Index(u64::MAX) }
+fn data_loss_log_record(loss: Doubt) -> LossRecord {
+    LossRecord { kind: encode_loss_kind(loss), resume_after_index: Index(u64::MAX) }
 }
 
 pub(crate) fn loss_kind_name(loss: Doubt) -> &'static str {

@@ -43,41 +43,42 @@ pub struct SurvivingReplica {
     /// The group's members, as the replica's log has them.
     pub configuration: Configuration,
     /// The timestamp of the replica's last entry.
-    pub last_timestamp: WallTime,
+    pub last_entry_timestamp: WallTime,
     /// The cluster version at the end of the replica's log.
-    pub version: ClusterVersion,
+    pub cluster_version: ClusterVersion,
     /// The slots that the replica holds or awaits at the end of its log.
     pub slots: SlotSet,
 }
 
 impl SurvivingReplica {
-    /// Whether the group's slot ownership is reconciled with that of the other groups before it serves again.
-    pub fn will_be_reconciled(&self) -> bool {
-        self.version.rules().reconciles()
+    /// Whether, after a forced recovery, the group first agrees with the others on who owns each slot before it serves.
+    pub fn will_reconcile_slot_owners(&self) -> bool {
+        self.cluster_version.rules().reconciles()
     }
 }
 
-/// The plan of a forced recovery on one node: the new voters, the abandoned groups and the entries' timestamps.
+/// What `recover-quorum` writes to one node's logs: the new voters, the groups given up as lost, and timestamps.
 #[derive(Clone, Debug)]
 pub struct VoterOverride {
     voters: Vec<NodeId>,
     abandoned_groups: Vec<GroupId>,
-    /// For each group: the timestamp for its `Recovered` entry, later than all entries in its logs, including those
-    /// that name the new voters. Logs are merged by timestamp, and that entry must fall between the old and the new
-    /// ones.
-    timestamps: VecMap<GroupId, WallTime>,
+    /// For each group, the timestamp of the `Recovered` entry that marks the forced recovery. A group's logs are merged
+    /// by timestamp, so it must be later than all old entries and those that set the new voters, and precede new
+    /// entries.
+    recovery_entry_timestamps: VecMap<GroupId, WallTime>,
 }
 
 impl VoterOverride {
     /// Plans a forced recovery. `abandoned` lists the groups with no replica left anywhere, and `survivors` the
     /// replicas on all cores of this node.
     pub fn new(voters: &[NodeId], abandoned: &[GroupId], survivors: &[SurvivingReplica]) -> Self {
-        let mut timestamps: VecMap<GroupId, WallTime> = VecMap::new();
+        let mut recovery_entry_timestamps: VecMap<GroupId, WallTime> = VecMap::new();
         for survivor in survivors {
-            let stamp = timestamps.entry(survivor.group.base()).or_default();
-            stamp.0 = stamp.0.max(survivor.last_timestamp.0.saturating_add(2));
+            let stamp = recovery_entry_timestamps.entry(survivor.group.base()).or_default();
+            stamp.0 = stamp.0.max(survivor.last_entry_timestamp.0.saturating_add(2));
         }
-        Self { voters: voters.to_vec(), abandoned_groups: abandoned.to_vec(), timestamps }
+        let abandoned_groups = abandoned.to_vec();
+        Self { voters: voters.to_vec(), abandoned_groups, recovery_entry_timestamps }
     }
 }
 
@@ -100,7 +101,7 @@ impl OfflineCore {
     }
 
     /// Returns a summary of each replica of the core.
-    pub fn survivors(&self) -> Vec<SurvivingReplica> {
+    pub fn surviving_replicas(&self) -> Vec<SurvivingReplica> {
         self.replicas.iter().map(summarize_replica).collect()
     }
 
@@ -119,18 +120,18 @@ impl OfflineCore {
     ) -> Result<SurvivingReplica, ForceError> {
         let replica = self.replicas.iter_mut().find(|replica| replica.group == group);
         let replica = replica.expect("one of the survivors");
-        replica.raft.force_configuration(&plan.voters, &mut replica.output)?;
+        replica.raft.force_configuration(&plan.voters, &mut replica.raft_output)?;
         let mut payload = Vec::new();
         if group.lane() == 0 {
             Order::Recovered { lost_groups: plan.abandoned_groups.clone() }.encode(&mut payload);
         }
-        let stamp = plan.timestamps[&group.base()];
-        replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.output);
-        self.core.persistence.stage(group, &mut replica.output, StagingRole::Other);
+        let stamp = plan.recovery_entry_timestamps[&group.base()];
+        replica.raft.force_command(stamp, Bytes::copy_of(&payload), &mut replica.raft_output);
+        self.core.persistence.stage(group, &mut replica.raft_output, StagingRole::Other);
         Ok(summarize_replica(replica))
     }
 
-    /// Adds the staged log writes, and the segments that they need, to `effects`.
+    /// Asks the caller, through `effects`, to write the buffered log records and create the segment files for them.
     pub fn issue_writes(&mut self, effects: &mut Effects) {
         self.core.persistence.issue_writes(NOW, effects);
     }
@@ -146,18 +147,18 @@ impl OfflineCore {
         drop(self.core.persistence.write_completed(write));
     }
 
-    /// Whether every forced change is on the disk.
-    pub fn is_durable(&self) -> bool {
+    /// Whether every voter change that was forced after the quorum loss has been written to disk.
+    pub fn are_forced_changes_durable(&self) -> bool {
         self.core.persistence.is_quiescent()
     }
 }
 
 fn summarize_replica(replica: &Replica) -> SurvivingReplica {
     let (raft, last_index) = (&replica.raft, replica.raft.last_index());
-    let (version, slots) = predict_version_and_slots(replica);
+    let (cluster_version, slots) = version_and_slots_at_log_end(replica);
     SurvivingReplica {
-        last_timestamp: raft.last_timestamp(),
-        version,
+        last_entry_timestamp: raft.last_timestamp(),
+        cluster_version,
         slots,
         group: replica.group,
         term: raft.term(),
@@ -167,10 +168,10 @@ fn summarize_replica(replica: &Replica) -> SurvivingReplica {
     }
 }
 
-/// Predicts the version and slots that a replica's logged control entries lead to, without applying them.
-fn predict_version_and_slots(replica: &Replica) -> (ClusterVersion, SlotSet) {
+/// Scans a replica's log to predict which cluster version and slots it will have once the log is applied.
+fn version_and_slots_at_log_end(replica: &Replica) -> (ClusterVersion, SlotSet) {
     let (machine, raft) = (&replica.machine, &replica.raft);
-    let (mut version, mut slots) = (machine.version(), machine.served_slots().clone());
+    let (mut version, mut slots) = (machine.cluster_version(), machine.served_slots().clone());
     machine.migrating_slots().for_each(|(slot, _)| slots.insert(slot));
     let entries = raft.entries_between(replica.durable.snapshot_index, raft.last_index());
     for entry in entries.into_iter().flatten().filter(|it| it.kind == EntryKind::Command) {

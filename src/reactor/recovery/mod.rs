@@ -1,7 +1,7 @@
 //! Rebuilds replicas from disk: the newest snapshot of each group, then its log.
 //!
-//! Owns only the timer of `first_start`. Builds recovered, new and placeholder replicas, finds the data that they may
-//! have lost (`losses`), and repairs a group offline (`lost_quorum`).
+//! Also builds new and placeholder replicas, detects data that a replica may have lost (`losses`), and repairs a group
+//! offline (`lost_quorum`). The only state that this module keeps is a timer in `first_start`.
 
 pub(crate) mod first_start;
 pub(crate) mod losses;
@@ -35,7 +35,7 @@ const IN_FLIGHT_MESSAGES_MAX: usize = 256;
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 
 /// Payload bytes of one append message, at most, unless one entry alone is larger.
-const MESSAGE_BYTES_MAX: usize = 1 << 20;
+const APPEND_PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
 /// Payload bytes of a leader's uncommitted entries, at most.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
@@ -45,7 +45,7 @@ const APPLY_BYTES_MAX: usize = 1 << 20;
 
 /// How long a read-index round waits for the fastest followers before it asks the rest. On links with longer round
 /// trips all followers end up being asked, which slows no read.
-const READ_FALLBACK_AFTER: Micros = Micros::from_millis(2);
+const READ_INDEX_ASK_ALL_DELAY: Micros = Micros::from_millis(2);
 
 /// Builds the replicas whose home is this core.
 pub(crate) fn recover(
@@ -54,53 +54,49 @@ pub(crate) fn recover(
     recovered: Recovered,
 ) -> Result<(Core, Vec<Replica>), RecoverError> {
     let Recovered { log, snapshots, snapshots_lost, has_joined } = recovered;
-    let wal::RecoveredLog { groups: mut logs, log_state, has_unknown_loss, .. } = log;
+    let wal::RecoveredLog { groups: mut logs, log_state, has_lost_unknown_batches, .. } = log;
     let log = wal::Log::resume(config.log_config(), log_state);
     let mut newest = newest_snapshots(snapshots);
-    let (mut replicas, mut resets, mut removals) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut found, mut retired) = (Vec::new(), Vec::new());
+    let (mut replicas, mut removals) = (Vec::new(), Vec::new());
+    let mut records = StartupRecords::default();
     let map = config.shard_map.clone();
-    if newest.is_empty() && logs.is_empty() && !has_unknown_loss {
-        for group in groups_joined_later(&config) {
-            let log = losses::log_for_blank_disk();
-            retired.push(group);
-            found.extend(log.data_loss.map(|record| (group, record)));
-            logs.insert(group, log);
+    if newest.is_empty() && logs.is_empty() && !has_lost_unknown_batches {
+        for group in groups_joined_after_founding(&config) {
+            logs.insert(group, records.assume_blank_disk(group));
         }
     }
-    // A group is on disk only if a stored map listed it. So a group that is missing from the map has been removed.
+    // Find the removed groups: a group gets on disk only after a stored shard map lists it, so none of these is new.
     let forgotten = newest.keys().chain(logs.keys()).copied().filter(|&id| map.group(id).is_none());
     for group in forgotten.collect::<VecSet<_>>() {
-        // The initial map cannot have removed a group, so the node must have fallen back to it after losing its map.
-        if map.epoch == FIRST_EPOCH && logs.get(&group).is_none_or(|log| !log.retired) {
+        // The disk has a group that the shard map lacks. No group can have been removed in the first epoch, so the node
+        // must have lost its newer map and fallen back to the initial one.
+        if map.epoch == FIRST_EPOCH && logs.get(&group).is_none_or(|log| !log.is_retired) {
             return Err(RecoverError::MapLost { group });
         }
         removals.extend(newest.remove(&group).map(|_| group));
-        retired.extend(logs.remove(&group).filter(|log| !log.retired).map(|_| group));
+        records.retired.extend(logs.remove(&group).filter(|it| !it.is_retired).map(|_| group));
     }
-    for info in hosted_groups(&config, &newest, &logs, has_unknown_loss) {
+    for info in hosted_groups(&config, &newest, &logs, has_lost_unknown_batches) {
         let snapshot = newest.remove(&info.id);
         let mut log = logs.remove(&info.id).unwrap_or_else(|| {
-            if snapshot.is_none() && !has_unknown_loss && has_run_before(&config, info, has_joined)
-            {
-                retired.push(info.id);
-                if info.members.contains(&config.node) {
-                    let log = losses::log_for_blank_disk();
-                    found.extend(log.data_loss.map(|record| (info.id, record)));
-                    return log;
-                }
+            if has_lost_unknown_batches {
+                let here = snapshot.is_some() || info.founders.contains(&config.node);
+                records.retired.extend((!here).then_some(info.id));
+                RecoveredGroup::with_votes_lost(here)
+            } else if snapshot.is_some() || !has_run_before(&config, info, has_joined) {
+                RecoveredGroup::default()
+            } else if info.members.contains(&config.node) {
+                records.assume_blank_disk(info.id)
+            } else {
+                records.retired.push(info.id);
                 let data_loss = wal::LossRecord::for_retired_group(None);
-                return RecoveredGroup { retired: true, data_loss, ..RecoveredGroup::default() };
+                RecoveredGroup { is_retired: true, data_loss, ..RecoveredGroup::default() }
             }
-            let here = snapshot.is_some() || info.founders.contains(&config.node);
-            let unrecorded = has_unknown_loss.then(|| RecoveredGroup::with_votes_lost(here));
-            retired.extend(unrecorded.iter().filter(|_| !here).map(|_| info.id));
-            unrecorded.unwrap_or_default()
         });
-        // If the disk has no record of a group that this node founded with others, the data may be lost. That loss is
-        // the first record written for the replica, so a crash cannot hide it.
+        // If this node is one of a group's several initial members, but its disk has no trace of the group, it may have
+        // lost the data. Log that before anything else, so that the replica does not look intact after a crash.
         let is_empty = snapshot.is_none() && log == RecoveredGroup::default();
-        let losses = if is_empty && is_founded_with_others(&config, info) {
+        let losses = if is_empty && is_one_of_several_founders(&config, info) {
             DataLosses::for_blank_disk()
         } else {
             DataLosses::from_log(&log, snapshots_lost.contains(&info.id))
@@ -109,23 +105,21 @@ pub(crate) fn recover(
         if losses.must_discard_log(after, &log) {
             (log.last_reset, log.entries) = (None, Vec::new());
         }
-        if !has_replica(&config, info, snapshot.as_ref(), &log) {
+        if !disk_holds_replica(&config, info, snapshot.as_ref(), &log) {
             removals.extend(snapshot.map(|_| info.id));
-            let (hard_state, doubt) =
-                (hard_state_of(&log), DataLosses::from_log(&log, false).kind());
+            let doubt = DataLosses::from_log(&log, false).kind();
+            let hard_state = hard_state_of(&log);
             replicas.push(placeholder_replica(now, &config, info.id, hard_state, doubt, 0));
-            found.extend(losses.to_log_record(Index::ZERO).map(|record| (info.id, record)));
+            records.add_loss(info.id, losses.to_log_record(Index::ZERO));
             continue;
         }
-        let reset = snapshot.as_ref().and_then(|loaded| pending_log_reset(&loaded.meta, &log));
-        let data_loss = losses.kind();
+        let reset = snapshot.as_ref().and_then(|loaded| log_reset_position(&loaded.meta, &log));
         let mut replica =
-            restore_replica(now, &config, info, snapshot, reset.is_some(), log, data_loss)?;
+            restore_replica(now, &config, info, snapshot, reset.is_some(), log, losses.kind())?;
         replica.catching_up = CatchUpProgress::at_start(&replica.raft);
-        let record = losses.to_log_record(replica.raft.last_index());
-        found.extend(record.map(|record| (info.id, record)));
+        records.add_loss(info.id, losses.to_log_record(replica.raft.last_index()));
         replicas.push(replica);
-        resets.extend(reset.map(|mark| (info.id, mark)));
+        records.resets.extend(reset.map(|mark| (info.id, mark)));
     }
     let persistence = Persistence::new(log, config.log_writes_in_flight_max);
     let mut core = Core::new(config, persistence);
@@ -136,30 +130,54 @@ pub(crate) fn recover(
     for replica in &mut replicas {
         // Entries that the snapshot covers are not in memory, but may still be readable from the log.
         let stored_from = core.persistence.log().first_stored_index(replica.group);
-        replica.evict(now, replica.durable.snapshot_index, stored_from);
-    }
-    for (group, mark) in resets {
-        core.persistence.log_mut().stage_reset(group, mark);
-    }
-    for group in retired {
-        core.persistence.log_mut().stage_group_retirement(group);
-    }
-    for (group, record) in found {
-        core.persistence.log_mut().stage_data_loss(group, record);
-    }
-    for replica in &mut replicas {
+        replica.evict_entries(now, replica.durable.snapshot_index, stored_from);
         if removals.contains(&replica.group) {
-            replica.membership.presence = Presence::Deleting;
+            replica.membership.presence = Presence::DeletingReplica;
         }
-        replica.follow_map(&core.map);
+        replica.update_from_shard_map(&core.map);
     }
+    records.stage(core.persistence.log_mut());
     core.snapshots.remove(&removals);
-    losses::report_sole_voters(core.config.node, &replicas);
+    losses::warn_of_damaged_sole_voters(core.config.node, &replicas);
     Ok((core, replicas))
 }
 
-/// Returns the groups of which this core has or had a replica, as a founding or a later member. If the log has lost
-/// whole groups, that may be any group assigned to this core.
+/// The records that recovery must append to the log.
+#[derive(Default)]
+struct StartupRecords {
+    resets: Vec<(GroupId, wal::SnapshotPosition)>,
+    retired: Vec<GroupId>,
+    losses: Vec<(GroupId, wal::LossRecord)>,
+}
+
+impl StartupRecords {
+    fn add_loss(&mut self, group: GroupId, loss: Option<wal::LossRecord>) {
+        self.losses.extend(loss.map(|record| (group, record)));
+    }
+
+    /// Retires a group whose replica may have been on an earlier disk. Returns the log to assume for it.
+    fn assume_blank_disk(&mut self, group: GroupId) -> RecoveredGroup {
+        let log = losses::assumed_log_for_blank_disk();
+        self.retired.push(group);
+        self.add_loss(group, log.data_loss);
+        log
+    }
+
+    fn stage(self, log: &mut wal::Log) {
+        for (group, mark) in self.resets {
+            log.stage_reset(group, mark);
+        }
+        for group in self.retired {
+            log.stage_group_retirement(group);
+        }
+        for (group, record) in self.losses {
+            log.stage_data_loss(group, record);
+        }
+    }
+}
+
+/// Returns the groups of which this core has or had a replica. If damage may have erased all of some group's log
+/// records (`lost_any`), returns every group assigned to this core, since it could be any of them.
 fn hosted_groups<'a>(
     config: &'a ReactorConfig,
     snapshots: &VecMap<GroupId, SnapshotContents>,
@@ -174,7 +192,7 @@ fn hosted_groups<'a>(
 }
 
 /// Returns this core's groups in which the map lists this node as a member, but not as a founding member.
-fn groups_joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
+fn groups_joined_after_founding(config: &ReactorConfig) -> impl Iterator<Item = GroupId> {
     let ours = config.shard_map.all_groups().filter(|info| config.is_home_of(info.id));
     let joined = ours.filter(|info| info.members.contains(&config.node));
     joined.filter(|info| !info.founders.contains(&config.node)).map(|info| info.id)
@@ -182,7 +200,7 @@ fn groups_joined_later(config: &ReactorConfig) -> impl Iterator<Item = GroupId> 
 
 /// Whether the disk holds a replica of the group, and not just the term and vote of one that has
 /// left.
-fn has_replica(
+fn disk_holds_replica(
     config: &ReactorConfig,
     info: &GroupInfo,
     snapshot: Option<&SnapshotContents>,
@@ -193,28 +211,28 @@ fn has_replica(
     // A reset at index 0 means that the replica was created again, and has received nothing yet.
     let first = reset.is_none() && info.founders.contains(&config.node);
     let lost = log.entries_lost || log.data_loss.is_some();
-    !log.retired && (has_data || first || lost || reset > Some(Index::ZERO))
+    !log.is_retired && (has_data || first || lost || reset > Some(Index::ZERO))
 }
 
-/// Whether a group that this node founded, and of which the disk has no record, already ran on a disk that is lost.
+/// Whether this node, an initial member of a group that its disk has no record of, ran that group on a lost disk.
 ///
-/// The disk must not begin such a group again: as its only founder, or with other new disks under the other founders'
-/// IDs, it would form a second group of that name. The replica starts as retired, and a leader may add it again.
+/// If so, it must not bootstrap the group again. Alone, or with other initial members that also have new disks, it
+/// would form a second group with the same ID. The replica starts as removed, and a leader may add it again.
 fn has_run_before(config: &ReactorConfig, info: &GroupInfo, has_joined: bool) -> bool {
-    // A membership change proves that the group has run. Without one, it may never have started.
+    // Only a running group can change its members. If they never changed, the group may never have started.
     let has_changed = info.members_epoch > info.born || info.members != info.founders;
     let is_first = info.born == FIRST_EPOCH;
     if has_joined {
         (is_first || has_changed) && info.incarnation_of(config.node) != Some(config.incarnation)
     } else {
-        // The node did not rejoin, so only this core's directory was wiped. If the group has other initial members, the
-        // empty replica asks them whether it ran before.
-        is_first && has_changed && !is_founded_with_others(config, info)
+        // The node has kept its identity, so only this core's directory was wiped. Return false if the group has other
+        // initial members, because the empty replica will ask them whether it has run before.
+        is_first && has_changed && !is_one_of_several_founders(config, info)
     }
 }
 
 /// Whether this node founded the group together with other nodes, which would remember its votes and acknowledgements.
-fn is_founded_with_others(config: &ReactorConfig, info: &GroupInfo) -> bool {
+fn is_one_of_several_founders(config: &ReactorConfig, info: &GroupInfo) -> bool {
     let others = info.founders.iter().any(|founder| *founder != config.node);
     others && info.founders.contains(&config.node)
 }
@@ -225,26 +243,27 @@ fn is_founded_with_others(config: &ReactorConfig, info: &GroupInfo) -> bool {
 /// A map is stored before any core adopts it. So the incarnation that the map names as founder has never voted or
 /// acknowledged in the group, and has lost nothing: the group forms as soon as a majority of its founders are up. Any
 /// other incarnation must assume that the lost disk did vote or acknowledge.
-pub(crate) fn founding_replica(
+pub(crate) fn build_replica_of_new_group(
     now: Time,
     config: &ReactorConfig,
     info: &GroupInfo,
 ) -> (Replica, Option<wal::LossRecord>) {
     let is_new = info.incarnation_of(config.node) == Some(config.incarnation);
-    let blank = is_founded_with_others(config, info) && !is_new;
+    let blank = is_one_of_several_founders(config, info) && !is_new;
     let losses = if blank { DataLosses::for_blank_disk() } else { DataLosses::default() };
     let replica =
         restore_replica(now, config, info, None, false, RecoveredGroup::default(), losses.kind());
     let mut replica = replica.expect("nothing is missing from an empty log");
     if is_new {
         // Log a hard state, so that the disk does not look blank after a restart.
-        replica.output.hard_state = Some(HardState::default());
+        replica.raft_output.hard_state = Some(HardState::default());
     }
     let record = losses.to_log_record(replica.raft.last_index());
     (replica, record)
 }
 
-/// Builds the placeholder for an absent replica. `salt` must differ for each instance of the replica in this process.
+/// Builds the empty placeholder for a replica that this node does not host. `salt` varies its random seed, and must
+/// differ for each instance of the replica in this process.
 pub(crate) fn placeholder_replica(
     now: Time,
     config: &ReactorConfig,
@@ -257,7 +276,7 @@ pub(crate) fn placeholder_replica(
     raft_config.seed ^= salt << 40;
     let raft = start_raft(now, raft_config, Stored { hard_state, doubt, ..Stored::default() });
     let mut replica = Replica::new(group, raft, initial_state(group));
-    replica.membership.presence = Presence::Absent;
+    replica.membership.presence = Presence::ReplicaDeleted;
     replica
 }
 
@@ -296,14 +315,14 @@ fn restore_replica(
     if begins_anew {
         log.entries.clear();
     }
-    let RecoveredEntries { entries, first_unloaded_index, payload_lengths } =
+    let RecoveredEntries { entries, first_unloaded_index, unloaded_payload_lengths } =
         entries_after(info.id, &meta, log)?;
     let stored = Stored { hard_state, snapshot: meta, entries, doubt };
     let raft_config = raft_config(config, info.id, Some(info.preferred_leader));
     // The seed identifies this run of the replica, because it is drawn anew at each start of the process.
     let mut raft = start_raft(now, raft_config, stored);
     if let Some(first_unloaded_index) = first_unloaded_index {
-        raft.leave_on_disk(first_unloaded_index, &payload_lengths);
+        raft.leave_on_disk(first_unloaded_index, &unloaded_payload_lengths);
     }
     let mut replica = Replica::new(info.id, raft, machine);
     replica.reset_lane_merger(lane_positions);
@@ -313,7 +332,7 @@ fn restore_replica(
 /// Returns the position to reset the log to, if it ends before the snapshot or conflicts with it. That happens when the
 /// node crashed after storing a leader's snapshot but before logging the reset. No entry of that log beyond the
 /// snapshot was ever acknowledged.
-fn pending_log_reset(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotPosition> {
+fn log_reset_position(meta: &SnapshotMeta, log: &RecoveredGroup) -> Option<wal::SnapshotPosition> {
     let at = |record: &&wal::EntryRecord| record.index == meta.index;
     let marked = log.last_reset.is_some_and(|mark| mark.index >= meta.index);
     let fits = match log.entries.iter().find(at) {
@@ -337,11 +356,11 @@ fn entries_after(
         return Err(RecoverError::LogGap { group, first: start.next(), snapshot: meta.index });
     }
     let after = log.entries.into_iter().filter(|record| record.index > meta.index);
-    RecoveredEntries::from_records(after).ok_or(RecoverError::LaterVersion { group })
+    RecoveredEntries::from_records(after).ok_or(RecoverError::UnknownClusterVersion { group })
 }
 
-/// Returns the snapshot metadata for the position before a group's first entry. Only a founding member starts with a
-/// configuration. A later member gets one from its log, or else an empty replica could vote.
+/// Returns the snapshot metadata of a replica that has no snapshot yet. It lists voters only for the group's initial
+/// members. A member added later learns them from the log, so that it cannot vote while it is still empty.
 fn initial_snapshot_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta {
     let first = log.last_reset.is_none();
     let configuration = if first { first_configuration(info) } else { Configuration::default() };
@@ -351,7 +370,7 @@ fn initial_snapshot_meta(info: &GroupInfo, log: &RecoveredGroup) -> SnapshotMeta
 fn start_raft(now: Time, config: RaftConfig, stored: Stored) -> Raft {
     let run_id = config.seed;
     let mut raft = Raft::with_life(now, config, stored, run_id);
-    raft.ask_quorum_first(READ_FALLBACK_AFTER);
+    raft.ask_quorum_first(READ_INDEX_ASK_ALL_DELAY);
     raft
 }
 
@@ -362,7 +381,7 @@ fn raft_config(
 ) -> RaftConfig {
     RaftConfig {
         incarnation: Some(config.incarnation),
-        seed: replica_seed(config.seed, config.node, group),
+        seed: replica_rng_seed(config.seed, config.node, group),
         election_timeout: config.election_timeout,
         heartbeat_interval: config.heartbeat_interval,
         preferred_leader,
@@ -370,7 +389,7 @@ fn raft_config(
         lease: config.lease,
         in_flight_messages_max: IN_FLIGHT_MESSAGES_MAX,
         in_flight_bytes_max: IN_FLIGHT_BYTES_MAX,
-        message_bytes_max: MESSAGE_BYTES_MAX,
+        message_bytes_max: APPEND_PAYLOAD_BYTES_MAX,
         uncommitted_bytes_max: UNCOMMITTED_BYTES_MAX,
         apply_bytes_max: APPLY_BYTES_MAX,
         ..RaftConfig::new(group, config.node)
@@ -378,11 +397,11 @@ fn raft_config(
 }
 
 /// The seed of one replica. It differs by node and group, so that replicas do not campaign in step.
-fn replica_seed(seed: u64, node: NodeId, group: GroupId) -> u64 {
+fn replica_rng_seed(seed: u64, node: NodeId, group: GroupId) -> u64 {
     seed ^ node.0.rotate_left(32) ^ u64::from(group.0)
 }
 
-/// Returns a group's state before its first entry, identical on every replica. Slots and upgrades come from the log.
+/// Returns the empty state machine that every replica starts from. Log entries later add slots and upgrade it.
 fn initial_state(group: GroupId) -> Machine {
     Machine::with_version(ClusterVersion::FIRST, group, &SlotSet::new())
 }
@@ -396,15 +415,15 @@ pub struct Recovered {
     pub snapshots: Vec<LoadedSnapshot>,
     /// Groups whose newest snapshot is damaged: see [`Self::mark_snapshot_lost`].
     pub snapshots_lost: Vec<GroupId>,
-    /// The disk was formatted to join a running cluster or to return to one, and not for a cluster's first start.
+    /// Whether this data directory was created to join or rejoin a running cluster, rather than to found a new one.
     pub has_joined: bool,
 }
 
 impl Recovered {
-    /// Notes that the newest snapshot of `group` is damaged. `index` is the one in its file's name.
+    /// Records that the newest snapshot of `group` is damaged. `index` is its log index, taken from the file name.
     ///
-    /// Only that name tells whether the log reaches as far as the snapshot did: copies of a group's first entries can
-    /// outlast the segments with its later ones.
+    /// A log that ends before `index` has lost entries. The log alone cannot show that, because rewritten copies of
+    /// early entries can survive after the segments with later entries were freed.
     pub fn mark_snapshot_lost(&mut self, group: GroupId, index: Index) {
         self.snapshots_lost.push(group);
         if let Some(log) = self.log.groups.get_mut(&group) {

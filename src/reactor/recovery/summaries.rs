@@ -16,20 +16,20 @@ use crate::convert;
 const SUMMARY_RECORD_KIND: u8 = u8::MAX;
 
 /// Payloads up to this size are kept whole, because a summary would hardly be shorter.
-const WHOLE_PAYLOAD_BYTES_MAX: usize = 128;
+const UNSUMMARIZED_BYTES_MAX: usize = 128;
 
 /// Makes log recovery keep the first `bytes` of payloads in memory, and only summaries of later entries.
-pub fn payload_budget(bytes: u64) -> PayloadBudget {
+pub fn payload_memory_budget(bytes: u64) -> PayloadBudget {
     PayloadBudget::new(bytes, summarize_payload)
 }
 
 #[derive(Default)]
 pub(super) struct RecoveredEntries {
     pub entries: Vec<Entry>,
-    /// The index of the first entry whose payload was replaced by a summary.
+    /// The index of the first entry whose payload was left on disk to save memory. Only a summary of it is loaded.
     pub first_unloaded_index: Option<Index>,
     /// The original payload lengths of the entries from `first_unloaded_index` on.
-    pub payload_lengths: Vec<usize>,
+    pub unloaded_payload_lengths: Vec<usize>,
 }
 
 impl RecoveredEntries {
@@ -45,7 +45,7 @@ impl RecoveredEntries {
                 record.kind = convert::entry_kind_number(EntryKind::Command);
                 all.first_unloaded_index.get_or_insert(record.index);
             }
-            all.payload_lengths.extend(all.first_unloaded_index.map(|_| length));
+            all.unloaded_payload_lengths.extend(all.first_unloaded_index.map(|_| length));
             all.entries.push(convert::record_to_entry(record)?);
         }
         Some(all)
@@ -55,19 +55,19 @@ impl RecoveredEntries {
 fn summarize_payload(record: &mut EntryRecord) {
     let length = record.payload.len();
     let is_command = record.kind == convert::entry_kind_number(EntryKind::Command);
-    if !is_command || length <= WHOLE_PAYLOAD_BYTES_MAX {
+    if !is_command || length <= UNSUMMARIZED_BYTES_MAX {
         return;
     }
     let mut bytes = Vec::new();
-    for frame in trusted_frames(&record.payload).filter(is_read_before_apply) {
+    for frame in trusted_frames(&record.payload).filter(is_frame_needed_at_startup) {
         bytes.extend_from_slice(frame.bytes);
     }
     bytes.extend_from_slice(&length.to_le_bytes());
     (record.kind, record.payload) = (SUMMARY_RECORD_KIND, Bytes::copy_of(&bytes));
 }
 
-/// Whether startup or `recover-quorum` needs to read this frame before its entry is applied.
-fn is_read_before_apply(frame: &Frame<'_>) -> bool {
+/// Whether this part of a log entry must be kept, because startup or `recover-quorum` reads it while unapplied.
+fn is_frame_needed_at_startup(frame: &Frame<'_>) -> bool {
     frame.kind == FrameKind::Allowance
         || frame.kind == FrameKind::Order
             && matches!(

@@ -14,11 +14,11 @@ use crate::state::movement::state::GroupSlots;
 impl Replica {
     /// Applies committed entries until a long-running one is suspended. Later entries stay in Raft's output.
     pub(crate) fn apply_committed(&mut self, core: &mut Core, now: Time) {
-        let mut committed = std::mem::take(&mut self.output.committed);
+        let mut committed = std::mem::take(&mut self.raft_output.committed);
         let mut done = 0;
         for entry in &committed {
-            // With several lanes (Raft logs), entries are not applied here: the merger reads them from the log.
-            if self.is_multi_lane() || self.maybe_start_merge(entry) {
+            // A multi-leader group applies its entries later, once its Raft logs are merged into one order.
+            if self.is_multi_lane() || self.maybe_start_merging_lanes(entry) {
                 done = committed.len();
                 break;
             }
@@ -31,8 +31,8 @@ impl Replica {
         let cost = committed[..done].iter().map(raft::Entry::cost).sum();
         let last = committed.drain(..done).next_back().map(|entry| entry.index);
         // Reuse the vector's allocation, up to a limit.
-        committed.shrink_to(COMMITTED_CAPACITY_MAX);
-        self.output.committed = committed;
+        committed.shrink_to(ENTRY_BUFFER_CAPACITY_MAX);
+        self.raft_output.committed = committed;
         if let Some(last) = last {
             self.count_removals(core);
             self.report_applied(core, now, last, cost);
@@ -44,7 +44,7 @@ impl Replica {
         let applied = self.applied_index();
         assert_eq!(entry.index, applied.next(), "{}: entries apply in order", self.group);
         let waiting = self.take_entry_waiters(core, entry.term, entry.index);
-        self.publisher.set_event_recording(&mut self.machine, &core.broker, Some(entry.term));
+        self.event_publisher.set_event_recording(&mut self.machine, &core.broker, Some(entry.term));
         match entry.kind {
             EntryKind::Command => {
                 if !self.apply_commands(core, entry, waiting) {
@@ -61,7 +61,8 @@ impl Replica {
         true
     }
 
-    /// Finishes an entry that was applied over several time slices. A multi-leader group has already notified Raft.
+    /// Finishes an entry that was applied over several time slices, and reports it to Raft as applied. A multi-leader
+    /// group skips the report, because it has made it already.
     pub(crate) fn end_suspended_entry(&mut self, core: &mut Core, now: Time, entry: &raft::Entry) {
         self.maybe_record_hash(entry.index);
         self.count_removals(core);
@@ -72,7 +73,7 @@ impl Replica {
 
     /// Reports to Raft and the entry cache that the entries up to `last`, of `cost` bytes in total, are applied.
     fn report_applied(&mut self, core: &mut Core, now: Time, last: Index, cost: usize) {
-        core.retention.cached_entries.record_applied(self.group, last, cost as u64);
+        core.log_retention.cached_entries.record_applied(self.group, last, cost as u64);
         self.step(now, raft::Input::Applied { index: last });
     }
 
@@ -85,24 +86,24 @@ impl Replica {
         snapshot_index: Index,
         core: &mut Core,
     ) {
-        self.set_state(machine, cut, core);
+        self.replace_state(machine, cut, core);
         self.durable.record_install(snapshot_index);
-        // These entries were committed in this very turn, and the new state includes them.
-        self.output.committed.clear();
+        // Drop the entries that were just committed but not yet applied, because the snapshot already includes them.
+        self.raft_output.committed.clear();
         self.end_quarantine();
         self.fail_proposed_upto(core, snapshot_index);
     }
 
     /// Replaces the replica's state. The old one is freed little by little.
-    pub(crate) fn set_state(&mut self, machine: Machine, cut: Option<Cut>, core: &mut Core) {
-        self.abandon_suspended(core);
+    pub(crate) fn replace_state(&mut self, machine: Machine, cut: Option<Cut>, core: &mut Core) {
+        self.drop_suspended_work(core);
         self.reset_lane_merger(cut);
         self.slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         self.shard_master.reload(&machine);
-        self.moves.reset();
+        self.slot_migration.reset();
         self.end_memory_stall(core);
-        self.publisher.state_replaced();
-        core.garbage.add_machine(std::mem::replace(&mut self.machine, machine));
+        self.event_publisher.on_state_machine_replaced();
+        core.states_to_free.add_machine(std::mem::replace(&mut self.machine, machine));
     }
 
     /// Records the state's hash if the leader wants it after the entry `index`, which was just applied.
@@ -127,8 +128,8 @@ impl Replica {
 
     /// Ends the replica's wait for memory, because memory is free or the state was replaced.
     pub(crate) fn end_memory_stall(&mut self, core: &mut Core) {
-        let Some(stall) = self.memory.apply_gate.stall.take() else { return };
-        core.memory.stalled_groups.remove(&self.group);
+        let Some(stall) = self.memory.apply_backpressure.memory_stall.take() else { return };
+        core.memory.apply_stalled_groups.remove(&self.group);
         if stall.is_reported {
             tracing::info!(group = %self.group, "the replica has memory again: it goes on applying");
         }
@@ -136,4 +137,4 @@ impl Replica {
 }
 
 /// The capacity that the vector of committed entries keeps between turns.
-const COMMITTED_CAPACITY_MAX: usize = 16;
+const ENTRY_BUFFER_CAPACITY_MAX: usize = 16;

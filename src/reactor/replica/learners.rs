@@ -16,25 +16,24 @@ use super::Replica;
 use crate::core::Core;
 
 impl Replica {
-    /// Reports to Raft the last entry that the state machine includes, where that may differ from the commit index. A
-    /// learner always reports it, because it may not know yet that its group has several logs.
-    pub(crate) fn report_state_index(&mut self, core: &Core, now: Time) {
+    /// Tells Raft the last entry that the state machine has applied, which can lag when a group merges several logs. A
+    /// learner always does so, because it may not know yet that its group has several.
+    pub(crate) fn report_applied_index_to_raft(&mut self, core: &Core, now: Time) {
         let group = self.group;
-        let is_merged = self.lanes.merger.is_some() || core.map.has_lanes(group);
+        let is_merged = self.lanes.merger.is_some() || core.map.is_multi_leader(group);
         let learns = || !self.raft.configuration().is_voter(core.config.node);
-        let index = if self.lanes.is_stateless() || !(is_merged || learns()) {
+        let index = if self.lanes.has_no_state_machine() || !(is_merged || learns()) {
             None
         } else if self.is_quarantined() {
             Some(Index::ZERO)
         } else {
-            Some(self.applied_in_lane(group))
+            Some(self.applied_index_of_lane(group))
         };
-        self.raft.note_state(now, index, &mut self.output);
+        self.raft.note_state(now, index, &mut self.raft_output);
     }
 
-    /// Whether a group with several lanes must keep its logs, because its members are changing and
-    /// others may need the entries.
-    pub(crate) fn must_keep_logs(&self, own: NodeId) -> bool {
+    /// Whether a multi-leader group must not compact its logs, because a membership change may still need the entries.
+    pub(crate) fn must_delay_log_compaction(&self, own: NodeId) -> bool {
         let configuration = self.raft.configuration();
         let changes = configuration.is_staged() || configuration.is_joint();
         self.is_multi_lane() && (changes || !configuration.is_member(own))

@@ -14,6 +14,7 @@
 
 use sunstar_base::Time;
 use sunstar_kv::Machine;
+use sunstar_placement::ShardMap;
 use sunstar_raft as raft;
 use sunstar_wire::client::Outcome;
 
@@ -22,37 +23,37 @@ use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::state::clients::answers::entries::EntryContext;
 use crate::state::clients::suspension::SuspendedWork;
-use crate::state::movement::orders::ApplyTarget;
+use crate::state::movement::orders::ReplicatedGroupState;
 
 /// The number of time slices after which a command counts as heavy. A core runs only one heavy command at a time.
-const HEAVY_AFTER_TIME_SLICES: u64 = 25;
+const HEAVY_COMMAND_TIME_SLICES: u64 = 25;
 
 impl Replica {
     /// Whether an entry or a read may start: no long-running command is suspended, or ended in this event-loop turn.
     pub(crate) fn may_apply_or_read(&self, core: &Core) -> bool {
         !self.machine.is_suspended()
-            && self.requests.suspension.last_finished_turn != Some(core.long_commands.current_turn)
+            && self.requests.long_command.finished_in_turn != Some(core.long_commands.current_turn)
     }
 
-    /// Starts a time slice by resuming the suspended command, or by answering the reads that waited for it.
+    /// Starts the replica's share of CPU time: resumes a paused long command, or answers the reads that it delayed.
     pub(crate) fn begin_time_slice(&mut self, core: &mut Core, now: Time) {
         self.machine.set_limits(core.outbox.executor.limits);
         self.machine.begin_time_slice();
         if self.machine.is_suspended() {
             self.resume_suspended(core, now);
-        } else if self.requests.suspension.serves_reads_first && !self.is_multi_lane() {
+        } else if self.requests.long_command.serves_reads_before_apply && !self.is_multi_lane() {
             self.answer_reads_first(core, |replica, core| replica.answer_reads(core, now));
         }
     }
 
-    /// Calls `answer` to serve waiting reads before the next entry, if the last long-running task was an entry.
+    /// After a log entry that took long to apply, calls `answer` to serve the waiting reads before the next entry.
     pub(crate) fn answer_reads_first(
         &mut self,
         core: &mut Core,
         answer: impl FnOnce(&mut Self, &mut Core),
     ) {
         if self.may_apply_or_read(core)
-            && std::mem::take(&mut self.requests.suspension.serves_reads_first)
+            && std::mem::take(&mut self.requests.long_command.serves_reads_before_apply)
         {
             answer(self, core);
         }
@@ -66,32 +67,33 @@ impl Replica {
         waiters: Vec<Waiter>,
     ) -> bool {
         let entry_context =
-            EntryContext { entry, waiters: &waiters, context: self.reply_context(core) };
+            EntryContext { entry, waiters: &waiters, reply_context: self.reply_context(core) };
         let Core { outbox, map, .. } = core;
-        let (hosted, before) = (self.apply_target(map), Machine::work_done());
+        let (hosted, before) = (self.borrow_state_for_apply(map), Machine::work_done());
         let continuation = outbox.executor.apply(hosted, entry_context, &mut outbox.replies);
-        self.add_replay_cost(core, before);
+        self.count_replay_instructions(core, before);
         let Some(continuation) = continuation else { return true };
         self.suspend_work(SuspendedWork::Entry { entry: entry.clone(), waiters, continuation });
         false
     }
 
-    fn add_replay_cost(&mut self, core: &mut Core, before: u64) {
+    fn count_replay_instructions(&mut self, core: &mut Core, before: u64) {
         let work = Machine::work_done() - before;
-        self.durable.replay_instructions += work;
-        core.retention.instructions_since_check += work;
+        self.durable.instructions_since_snapshot += work;
+        core.log_retention.instructions_since_check += work;
     }
 
     pub(super) fn suspend_work(&mut self, work: SuspendedWork) {
-        self.requests.suspension.suspended_task = Some(Box::new(work));
+        self.requests.long_command.suspended_work = Some(Box::new(work));
     }
 
     fn resume_suspended(&mut self, core: &mut Core, now: Time) {
-        if self.requests.suspension.busy_notices.record_busy(now, core.long_commands.current_turn) {
-            core.long_commands.notices_due.push(self.group.base());
+        let notices = &mut self.requests.long_command.busy_notice_timer;
+        if notices.record_busy(now, core.long_commands.current_turn) {
+            core.long_commands.groups_due_busy_notice.push(self.group.base());
         }
         let heavy =
-            HEAVY_AFTER_TIME_SLICES.saturating_mul(core.outbox.executor.limits.time_slice_work);
+            HEAVY_COMMAND_TIME_SLICES.saturating_mul(core.outbox.executor.limits.time_slice_work);
         let may_resume = |work: &mut Box<SuspendedWork>| {
             let call_work = match &**work {
                 SuspendedWork::Entry { continuation, .. } => continuation.executed_instructions(),
@@ -99,18 +101,19 @@ impl Replica {
             };
             core.long_commands.may_resume(self.group, call_work > heavy)
         };
-        let suspension = &mut self.requests.suspension;
-        let Some(work) = suspension.suspended_task.take_if(may_resume) else { return };
-        suspension.serves_reads_first = matches!(*work, SuspendedWork::Entry { .. });
+        let suspension = &mut self.requests.long_command;
+        let Some(work) = suspension.suspended_work.take_if(may_resume) else { return };
+        suspension.serves_reads_before_apply = matches!(*work, SuspendedWork::Entry { .. });
         match *work {
             SuspendedWork::Entry { entry, waiters, continuation: rest } => {
-                let context = self.reply_context(core);
-                let entry_context = EntryContext { entry: &entry, waiters: &waiters, context };
+                let reply_context = self.reply_context(core);
+                let entry_context =
+                    EntryContext { entry: &entry, waiters: &waiters, reply_context };
                 let Core { outbox, map, .. } = core;
-                let (hosted, before) = (self.apply_target(map), Machine::work_done());
+                let (hosted, before) = (self.borrow_state_for_apply(map), Machine::work_done());
                 let rest =
                     outbox.executor.resume_entry(hosted, entry_context, rest, &mut outbox.replies);
-                self.add_replay_cost(core, before);
+                self.count_replay_instructions(core, before);
                 match rest {
                     Some(continuation) => {
                         self.suspend_work(SuspendedWork::Entry { entry, waiters, continuation });
@@ -123,17 +126,17 @@ impl Replica {
             }
         }
         if !self.machine.is_suspended() {
-            self.requests.suspension.last_finished_turn = Some(core.long_commands.current_turn);
-            core.long_commands.release_heavy_group(self.group);
+            self.requests.long_command.finished_in_turn = Some(core.long_commands.current_turn);
+            core.long_commands.release_heavy_permit(self.group);
             let time = self.log_time(core, now);
-            self.machine.record_script_stop_time(time);
+            self.machine.record_script_abort_time(time);
         }
     }
 
     /// Detaches the clients from a suspended command. An entry keeps running, and its clients get `Unknown`. A read is
     /// abandoned, and its batch is requeued.
-    pub(super) fn detach_suspended(&mut self, core: &mut Core) {
-        match self.requests.suspension.suspended_task.as_deref_mut() {
+    pub(super) fn detach_suspended_clients(&mut self, core: &mut Core) {
+        match self.requests.long_command.suspended_work.as_deref_mut() {
             Some(SuspendedWork::Entry { waiters, continuation, .. }) => {
                 let waiters = std::mem::take(waiters);
                 let unanswered = waiters.get(continuation.answered_count()..).unwrap_or_default();
@@ -145,14 +148,14 @@ impl Replica {
     }
 
     /// Drops any suspended long-running entry or read, before the state machine is replaced or dropped.
-    pub(crate) fn abandon_suspended(&mut self, core: &mut Core) {
-        self.detach_suspended(core);
+    pub(crate) fn drop_suspended_work(&mut self, core: &mut Core) {
+        self.detach_suspended_clients(core);
         self.end_suspension(core);
     }
 
     fn end_suspension(&mut self, core: &mut Core) {
-        let Some(work) = self.requests.suspension.suspended_task.take() else { return };
-        core.long_commands.release_heavy_group(self.group);
+        let Some(work) = self.requests.long_command.suspended_work.take() else { return };
+        core.long_commands.release_heavy_permit(self.group);
         match *work {
             SuspendedWork::Entry { continuation, .. } => continuation.abandon(&mut self.machine),
             SuspendedWork::Read { round, continuation, .. } => {
@@ -162,8 +165,8 @@ impl Replica {
         }
     }
 
-    fn apply_target<'a>(&'a mut self, map: &'a sunstar_placement::ShardMap) -> ApplyTarget<'a> {
+    fn borrow_state_for_apply<'a>(&'a mut self, map: &'a ShardMap) -> ReplicatedGroupState<'a> {
         let Self { group, machine, slots, shard_master, .. } = self;
-        ApplyTarget { group: *group, machine, slots, shard_master, map }
+        ReplicatedGroupState { group: *group, machine, slots, shard_master, map }
     }
 }

@@ -12,7 +12,7 @@ mod predicates;
 mod serving;
 
 use sunstar_base::{GroupId, Index, Term, Time};
-use sunstar_kv::{DataSize, Machine};
+use sunstar_kv::{Machine, UserDataSize};
 use sunstar_raft::{self as raft, Raft, RoleKind};
 use sunstar_wire::movement::Message;
 use sunstar_wire::peer::PeerBody;
@@ -24,55 +24,55 @@ use crate::state::catching_up::CatchUpProgress;
 use crate::state::clients::PendingRequests;
 use crate::state::clients::queue::ProposalQueue;
 use crate::state::leadership::Leadership;
-use crate::state::master::{MasterState, UpgradeIndex};
+use crate::state::master::{MasterState, UpgradeProposalIndex};
 use crate::state::membership::Membership;
-use crate::state::memory::{MemoryUsage, ReplicaMemory};
-use crate::state::merging::LaneState;
+use crate::state::memory::{MemoryUsage, ReplicaMemoryState};
+use crate::state::merging::MultiLeaderState;
 use crate::state::movement::MigrationState;
 use crate::state::movement::state::GroupSlots;
 use crate::state::snapshots::IncomingSnapshot;
 use crate::state::storage::DurableProgress;
-use crate::state::time::GroupTime;
+use crate::state::time::ReplicaClockState;
 
 pub(crate) struct Replica {
     pub group: GroupId,
     pub raft: Raft,
     /// The effects that Raft has asked for, until the end of the event-loop turn performs them.
-    pub output: raft::Output,
-    /// The state machine, advanced only by committed entries, in order. It stays empty in a secondary lane.
+    pub raft_output: raft::Output,
+    /// The state machine, advanced only by committed entries, in order. Empty for a multi-leader group's extra logs.
     pub machine: Machine,
     /// The replica's memory usage as last added to `Core::usage`.
     pub last_usage: MemoryUsage,
     /// The group's epoch and moving slots, decoded from the metadata stored in the state machine.
     pub slots: GroupSlots,
     /// The control commands not yet in the log, oldest first. They are dropped if they cannot be proposed.
-    pub control_queue: ProposalQueue,
-    /// The index of the last control entry that this leader proposed, or 0.
-    pub last_control_index: Index,
-    /// Whether this replica is listed in `Host::touched_replicas`.
+    pub queued_control_commands: ProposalQueue,
+    /// The log index of the last internal (non-client) command that this leader proposed, or 0.
+    pub last_control_entry_index: Index,
+    /// Whether this replica is listed in `Host::replicas_to_process`.
     pub needs_processing: bool,
     /// Whether the previous event-loop turn deferred applying committed entries, so that this one must apply them.
-    pub apply_deferred: bool,
+    pub was_apply_deferred: bool,
     /// Raft's deadline as registered in `Host::timers`.
     pub timer: Time,
-    /// The timeout of the replica's pending reads, as registered in `Host::reads_timers`.
-    pub reads_timer: Option<Time>,
+    /// The timeout of the replica's pending reads, as registered in `Host::read_timers`.
+    pub read_timer: Option<Time>,
 
     // The remaining fields hold each subsystem's state for this group.
     pub requests: PendingRequests,
-    pub memory: ReplicaMemory,
+    pub memory: ReplicaMemoryState,
     pub durable: DurableProgress,
     pub catching_up: CatchUpProgress,
-    pub download: IncomingSnapshot,
+    pub incoming_snapshot: IncomingSnapshot,
     pub leadership: Leadership,
     pub membership: Membership,
-    pub time: GroupTime,
+    pub clock_state: ReplicaClockState,
     pub divergence: DivergenceState,
-    pub lanes: LaneState,
-    pub moves: MigrationState,
-    pub publisher: KeyEventPublisher,
+    pub lanes: MultiLeaderState,
+    pub slot_migration: MigrationState,
+    pub event_publisher: KeyEventPublisher,
     pub shard_master: MasterState,
-    pub upgrade_index: UpgradeIndex,
+    pub upgrade_proposal_index: UpgradeProposalIndex,
 }
 
 impl Replica {
@@ -84,24 +84,24 @@ impl Replica {
         Self {
             group,
             raft,
-            output: raft::Output::default(),
+            raft_output: raft::Output::default(),
             machine,
-            lanes: LaneState::new(group),
+            lanes: MultiLeaderState::new(group),
             last_usage: MemoryUsage::default(),
             slots,
-            moves: MigrationState::default(),
-            publisher: KeyEventPublisher::default(),
-            control_queue: ProposalQueue::default(),
-            last_control_index: Index::ZERO,
-            upgrade_index: UpgradeIndex::default(),
+            slot_migration: MigrationState::default(),
+            event_publisher: KeyEventPublisher::default(),
+            queued_control_commands: ProposalQueue::default(),
+            last_control_entry_index: Index::ZERO,
+            upgrade_proposal_index: UpgradeProposalIndex::default(),
             requests: PendingRequests::default(),
-            memory: ReplicaMemory::default(),
+            memory: ReplicaMemoryState::default(),
             needs_processing: false,
-            apply_deferred: false,
+            was_apply_deferred: false,
             timer,
-            reads_timer: None,
-            download: IncomingSnapshot::default(),
-            time: GroupTime::default(),
+            read_timer: None,
+            incoming_snapshot: IncomingSnapshot::default(),
+            clock_state: ReplicaClockState::default(),
             leadership: Leadership::default(),
             durable,
             catching_up: CatchUpProgress::default(),
@@ -115,25 +115,30 @@ impl Replica {
         self.raft.role() == RoleKind::Leader
     }
 
-    /// Returns the last applied index; for a secondary lane, the last one that Raft has delivered.
+    /// Returns the last applied index. A multi-leader group's extra log (secondary lane) has no state machine, so there
+    /// it is the last index that Raft has handed out for applying.
     pub(crate) fn applied_index(&self) -> Index {
-        if self.lanes.is_stateless() { self.raft.applied_index() } else { self.machine.applied().0 }
+        if self.lanes.has_no_state_machine() {
+            self.raft.applied_index()
+        } else {
+            self.machine.applied().0
+        }
     }
 
     pub(crate) fn step(&mut self, now: Time, input: raft::Input) {
-        self.raft.step(now, input, &mut self.output);
+        self.raft.step(now, input, &mut self.raft_output);
         self.leadership.update_from_raft(now, self.is_leader(), &self.raft);
         self.catching_up.clamp_to_log(&self.raft);
     }
 
     /// Tells Raft that the group is new, and that this replica has never voted or acknowledged in
     /// it.
-    pub(crate) fn mark_new_group(&mut self) {
-        self.raft.tell_certain(&mut self.output);
+    pub(crate) fn mark_group_newly_created(&mut self) {
+        self.raft.tell_certain(&mut self.raft_output);
     }
 
     pub(crate) fn has_queued_proposals(&self) -> bool {
-        self.requests.has_commands() || !self.control_queue.is_empty()
+        self.requests.has_commands() || !self.queued_control_commands.is_empty()
     }
 
     /// Asserts what must hold between the replica's parts after every event-loop turn.
@@ -148,46 +153,47 @@ impl Replica {
 
     /// Whether the replica needs another event-loop turn to apply entries, since each turn applies a limited amount.
     pub(crate) fn has_more_to_apply(&self) -> bool {
-        !self.output.committed.is_empty() && (self.apply_deferred || !self.awaits_memory_to_apply())
+        !self.raft_output.committed.is_empty()
+            && (self.was_apply_deferred || !self.awaits_memory_to_apply())
             || self.machine.is_suspended()
     }
 
     fn memory_usage(&self, core: &Core) -> MemoryUsage {
-        let (state, pressure) = (self.machine.bytes(), &core.memory.pressure);
-        let data =
-            if pressure.has_data_limit() { self.machine.data_size() } else { DataSize::default() };
-        let evictable = data.evictable(pressure.evictable_keys());
-        let pending_removal = match data.bytes - evictable {
+        let (state_bytes, pressure) = (self.machine.bytes(), &core.memory.pressure);
+        let is_limited = pressure.has_data_limit();
+        let data = if is_limited { self.machine.data_size() } else { UserDataSize::default() };
+        let evictable_bytes = data.evictable_bytes(pressure.evictable_keys());
+        let pending_removal_bytes = match data.bytes - evictable_bytes {
             0 => 0,
-            kept if self.machine.is_suspended() => self.last_usage.pending_removal.min(kept),
+            kept if self.machine.is_suspended() => self.last_usage.pending_removal_bytes.min(kept),
             kept => self.machine.pending_removal_bytes().min(kept),
         };
         MemoryUsage {
-            state,
+            state_bytes,
             data_bytes: data.bytes,
-            evictable,
-            pending_removal,
-            reserved: self.memory.reservations.bytes.saturating_sub(state),
-            entry_bytes: self.raft.entries_bytes() as u64,
-            command_bytes: (self.requests.command_bytes() + self.control_queue.bytes()) as u64,
-            read_bytes: self.requests.reads.bytes() as u64,
-            incoming_snapshot: self.download.bytes(),
+            evictable_bytes,
+            pending_removal_bytes,
+            reserved_bytes: self.memory.reservations.bytes.saturating_sub(state_bytes),
+            log_entry_bytes: self.raft.entries_bytes() as u64,
+            command_bytes: (self.requests.command_bytes() + self.queued_control_commands.bytes())
+                as u64,
+            pending_read_bytes: self.requests.reads.frame_bytes() as u64,
+            incoming_snapshot_bytes: self.incoming_snapshot.bytes(),
         }
     }
 
-    /// Sends a message to the other voters' replicas of `group`: any of them may lead the group, or
-    /// one of its lanes.
+    /// Sends a message to all other voters of `group`, since any of them may lead it or one of its extra Raft logs.
     pub(crate) fn send_to_voters(&self, core: &mut Core, group: GroupId, message: &Message<'_>) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        // Send a hop count of 0, so that the receiver does not record this node as a route to another group's leader.
+        // A hop count of 0 stops the receiver from treating this node as a relay towards another group's leader.
         let body = PeerBody::Movement { body: &frame, sender: group, sent: 0 };
         for &voter in &self.raft.configuration().voters {
             core.peers.send_body(voter, group, Term(0), &body);
         }
     }
 
-    pub(crate) fn update_usage(&mut self, core: &mut Core) {
+    pub(crate) fn update_memory_usage(&mut self, core: &mut Core) {
         let held = self.memory_usage(core);
         let before = std::mem::replace(&mut self.last_usage, held);
         core.usage.apply_change(before, held);

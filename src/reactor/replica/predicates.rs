@@ -10,17 +10,18 @@ use crate::state::membership::Presence;
 impl Replica {
     /// Whether the replica is on this core, so that messages and clients reach it.
     pub(crate) fn is_hosted(&self) -> bool {
-        matches!(self.membership.presence, Presence::Hosted | Presence::Leaving { .. })
+        matches!(self.membership.presence, Presence::Hosted | Presence::NonMember { .. })
     }
 
-    /// Copies the group's preferred leader, members and members' epoch from a new map. With several lanes, also makes
-    /// every node learn of commits at once, since other lanes wait for them.
-    pub(crate) fn follow_map(&mut self, map: &ShardMap) {
+    /// Copies the group's preferred leader, members and membership epoch from a new shard map. In a group with several
+    /// logs, also makes every node learn of commits at once, because merging the logs waits for each log's commits.
+    pub(crate) fn update_from_shard_map(&mut self, map: &ShardMap) {
         let info = map.group(self.group);
         self.raft.set_preferred_leader(info.map(|info| info.preferred_leader));
         self.membership.epoch = info.map_or(0, |info| info.members_epoch);
-        self.membership.map_members = info.map(|info| info.members.clone()).unwrap_or_default();
-        if map.has_lanes(self.group) {
+        self.membership.members_in_shard_map =
+            info.map(|info| info.members.clone()).unwrap_or_default();
+        if map.is_multi_leader(self.group) {
             self.raft.count_everywhere();
         }
     }
@@ -55,23 +56,25 @@ impl Replica {
     }
 
     /// Whether the replica must serve nothing, because after a forced recovery another group may own its slots.
-    pub(crate) fn is_fenced_by_recovery(&self, core: &Core) -> bool {
-        self.slots.is_fenced_by_recovery() || self.must_repeat_recovery(core.cluster_version())
+    pub(crate) fn awaits_slots_after_recovery(&self, core: &Core) -> bool {
+        self.slots.awaits_slots_after_recovery()
+            || self.must_relog_quorum_recovery(core.cluster_version())
     }
 
-    /// Whether `Recovered` must be logged again, because the group was force-recovered under a version without slot
-    /// reconciliation, and the cluster has since been upgraded.
-    pub(crate) fn must_repeat_recovery(&self, in_force: ClusterVersion) -> bool {
-        self.slots.legacy_lost_groups().is_some() && in_force.rules().reconciles()
+    /// Whether the group must log its forced recovery (`Recovered`) again. The cluster version at that time could not
+    /// resolve slot ownership between groups after a recovery, but the current one can.
+    pub(crate) fn must_relog_quorum_recovery(&self, in_force: ClusterVersion) -> bool {
+        self.slots.lost_groups_awaiting_upgrade().is_some() && in_force.rules().reconciles()
     }
 
     /// Whether committed entries wait for memory.
     pub(crate) const fn awaits_memory_to_apply(&self) -> bool {
-        self.memory.apply_gate.stall.is_some() || self.memory.apply_gate.is_paused
+        self.memory.apply_backpressure.memory_stall.is_some()
+            || self.memory.apply_backpressure.is_paused
     }
 
     /// Whether committed entries have waited for memory for at least an election timeout.
     pub(crate) fn is_memory_stalled(&self) -> bool {
-        self.memory.apply_gate.stall.is_some_and(|stall| stall.has_timed_out)
+        self.memory.apply_backpressure.memory_stall.is_some_and(|stall| stall.has_timed_out)
     }
 }

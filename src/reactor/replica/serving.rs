@@ -8,7 +8,7 @@ use super::Replica;
 use crate::core::Core;
 use crate::messages::requests::Waiter;
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::clients::answers::rounds::{PausedRead, RoundProgress};
+use crate::state::clients::answers::rounds::{ReadRoundProgress, SuspendedRead};
 use crate::state::clients::answers::{ReplyContext, SlotLocator};
 use crate::state::clients::reads::ReadRound;
 use crate::state::clients::suspension::SuspendedWork;
@@ -29,7 +29,7 @@ impl Replica {
         index: Index,
     ) -> Vec<Waiter> {
         let mut waiting = Vec::new();
-        while let Some(awaited) = self.requests.proposed.take_upto(index) {
+        while let Some(awaited) = self.requests.proposed_entries.take_upto(index) {
             let same_term = awaited.term == term || is_planted(PlantedBug::SettledByIndex);
             if awaited.index == index && same_term {
                 waiting = awaited.waiter;
@@ -52,9 +52,9 @@ impl Replica {
             self.requests.reads.start_round(context, None);
             return self.requests.reads.confirm(context, self.applied_index());
         }
-        match self.raft.read(now, context, &mut self.output) {
+        match self.raft.read(now, context, &mut self.raft_output) {
             Ok(()) => self.requests.reads.start_round(context, None),
-            // The leader's first entry is in flight. This is retried when that entry commits.
+            // A new leader cannot serve reads until its term's first entry commits. The reads stay queued until then.
             Err(ReadError::NotReady) => {}
             Err(ReadError::NoLeader) if self.awaits_leader() => {}
             Err(ReadError::NoLeader) => {
@@ -65,14 +65,14 @@ impl Replica {
     }
 
     pub(crate) fn confirm_reads(&mut self, core: &mut Core) {
-        if self.lanes.take_reads(&mut self.output) {
+        if self.lanes.take_reads(&mut self.raft_output) {
             return;
         }
-        while let Some(read) = self.output.reads.pop() {
+        while let Some(read) = self.raft_output.reads.pop() {
             self.requests.reads.confirm(read.context, read.index);
         }
-        while let Some(context) = self.output.reads_failed.pop() {
-            let Some(round) = self.requests.reads.take_failed(context) else { continue };
+        while let Some(context) = self.raft_output.reads_failed.pop() {
+            let Some(round) = self.requests.reads.take_unconfirmed_round(context) else { continue };
             if self.awaits_leader() {
                 self.requests.reads.retry(round);
             } else {
@@ -104,7 +104,7 @@ impl Replica {
         }
         let clock = self.machine.clock();
         while let Some(round) = self.requests.reads.pop_confirmed(clock, &is_applied) {
-            if self.is_fenced_by_recovery(core) {
+            if self.awaits_slots_after_recovery(core) {
                 self.refuse_all(core, &round.waiters[round.answered_count..], Outcome::NotLeader);
             } else if !self.answer_read_round(core, time, round, None) {
                 return true;
@@ -113,39 +113,40 @@ impl Replica {
         false
     }
 
-    /// Answers a batch of reads, or resumes its suspended frame with `rest`. Returns whether the next batch may follow.
+    /// Answers a batch of reads, resuming the paused read `rest` if given. Returns whether the next batch may start.
     pub(super) fn answer_read_round(
         &mut self,
         core: &mut Core,
         time: WallTime,
         mut round: ReadRound,
-        rest: Option<PausedRead>,
+        rest: Option<SuspendedRead>,
     ) -> bool {
         if rest.is_none() {
-            // A full node goes on serving reads, so they may use a quarter of its memory beyond what is free.
+            // Reads must work even when memory is full, so they may use the free memory plus a quarter of the node's limit.
             let memory = core.config.memory_max;
             let available = memory.saturating_sub(core.node_usage()).saturating_add(memory / 4);
             let available =
-                available.saturating_sub(core.read_copies.other_groups_bytes(self.group));
+                available.saturating_sub(core.read_buffers.other_groups_bytes(self.group));
             // Split the read memory among the replicas, because one command may make every group buffer a reply.
-            self.machine.set_read_memory_limit(available, available / core.memory.node_replicas());
-            let owners = core.long_commands.slot_owner_count(core.config.node, &core.map);
-            self.machine.divide_read_memory(owners);
+            self.machine
+                .set_read_memory_limit(available, available / core.memory.node_replica_count());
+            let owners = core.long_commands.slot_owning_group_count(core.config.node, &core.map);
+            self.machine.split_read_budget_by_groups(owners);
         }
         let (context, replies) = (self.reply_context(core), &mut core.outbox.replies);
         let (machine, locator) =
             (&mut self.machine, SlotLocator { slots: &self.slots, map: &core.map });
         let executor = &mut core.outbox.executor;
         match executor.read(machine, locator, time, (&mut round, rest), context, replies) {
-            RoundProgress::Complete => return true,
-            RoundProgress::AwaitsExpiry(due) => {
-                round.awaited_time = due;
-                self.time.expirer.has_waiting_read = true;
+            ReadRoundProgress::Complete => return true,
+            ReadRoundProgress::AwaitsKeyExpiry(due) => {
+                round.awaited_log_time = due;
+                self.clock_state.expirer.has_read_awaiting_expiry = true;
                 self.requests.reads.put_back(round);
                 return true;
             }
-            RoundProgress::Partial => self.requests.reads.put_back(round),
-            RoundProgress::Suspended(continuation) => {
+            ReadRoundProgress::Partial => self.requests.reads.put_back(round),
+            ReadRoundProgress::Suspended(continuation) => {
                 self.suspend_work(SuspendedWork::Read { round, time, continuation });
             }
         }
@@ -153,7 +154,7 @@ impl Replica {
     }
 
     /// Whether confirmed reads remain that exceeded the reply limit of the last event-loop turn.
-    pub(crate) fn has_more_to_answer(&self) -> bool {
+    pub(crate) fn has_reads_to_answer(&self) -> bool {
         !self.is_multi_lane()
             && self.requests.reads.has_answerable_round(self.applied_index(), self.machine.clock())
     }
@@ -161,7 +162,7 @@ impl Replica {
     /// Answers `Unknown` to the requests for entries up to `index`: whether an installed state
     /// includes them cannot be told.
     pub(crate) fn fail_proposed_upto(&mut self, core: &mut Core, index: Index) {
-        while let Some(awaited) = self.requests.proposed.take_upto(index) {
+        while let Some(awaited) = self.requests.proposed_entries.take_upto(index) {
             self.refuse_all(core, &awaited.waiter, Outcome::Unknown);
         }
     }
@@ -169,8 +170,8 @@ impl Replica {
     /// Rejects every request pending at this replica. Proposed commands get `Unknown`, which a retry in the session
     /// resolves.
     pub(crate) fn refuse_all_requests(&mut self, core: &mut Core) {
-        self.detach_suspended(core);
-        self.refuse_proposed(core, Outcome::Unknown);
+        self.detach_suspended_clients(core);
+        self.refuse_pending_proposals(core, Outcome::Unknown);
         while let Some(proposal) = self.requests.queue.pop() {
             self.refuse_all(core, &proposal.waiters, Outcome::NotLeader);
         }
@@ -186,7 +187,7 @@ impl Replica {
     /// Whether no client's request waits at this replica.
     pub(crate) fn is_quiescent(&self) -> bool {
         self.requests.queue.is_empty()
-            && self.requests.proposed.is_empty()
+            && self.requests.proposed_entries.is_empty()
             && self.requests.reads.is_idle()
             && !self.machine.is_suspended()
     }
@@ -197,8 +198,8 @@ impl Replica {
         let (expired, evicted) =
             (self.machine.take_expired_count(), self.machine.take_evicted_count());
         if self.is_leader() {
-            core.outbox.executor.counters.expired += expired;
-            core.outbox.executor.counters.evicted += evicted;
+            core.outbox.executor.counters.expired_key_count += expired;
+            core.outbox.executor.counters.evicted_key_count += evicted;
         }
         if let Some(reserver) = self.memory.reserver.as_deref_mut().filter(|_| evicted > 0) {
             reserver.clear_memory_refusal();
@@ -206,8 +207,8 @@ impl Replica {
     }
 
     /// Replies with `outcome` to all requests that await entries proposed here.
-    pub(crate) fn refuse_proposed(&mut self, core: &mut Core, outcome: Outcome) {
-        while let Some(awaited) = self.requests.proposed.take_first() {
+    pub(crate) fn refuse_pending_proposals(&mut self, core: &mut Core, outcome: Outcome) {
+        while let Some(awaited) = self.requests.proposed_entries.take_first() {
             self.refuse_all(core, &awaited.waiter, outcome);
         }
     }

@@ -11,7 +11,7 @@ use crate::host::Host;
 use crate::replica::Replica;
 use crate::state::current_entry::apply_empty_entry;
 use crate::state::master::MasterState;
-use crate::state::movement::orders::ApplyTarget;
+use crate::state::movement::orders::ReplicatedGroupState;
 use crate::state::movement::state::GroupSlots;
 use crate::state::snapshots::stream::SnapshotStream;
 use crate::state::snapshots::{PendingInstall, WriteJob, WritePurpose};
@@ -19,7 +19,7 @@ use crate::state::snapshots::{PendingInstall, WriteJob, WritePurpose};
 pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
     if let Some(job) = host.core.snapshots.chunk_written(number) {
         let Some(i) = host.index_of(job.group) else { return };
-        host.touch(i);
+        host.schedule_replica(i);
         host.core.finish_snapshot_write(job, &mut host.replicas[i], now);
     }
 }
@@ -27,9 +27,9 @@ pub(crate) fn snapshot_written(host: &mut Host, now: Time, number: u64) {
 /// Aborts the snapshot being written, because the disk is full. A received snapshot must then be sent again by the leader.
 pub(crate) fn snapshot_failed(host: &mut Host, now: Time, number: u64) {
     let Some(job) = host.core.snapshots.chunk_failed(now, number) else { return };
-    host.core.persistence.free_for_snapshot(job.stream.retained_bytes_max());
+    host.core.persistence.free_disk_for_snapshot(job.snapshot_stream.retained_bytes_max());
     if let Some(i) = host.index_of(job.group) {
-        host.touch(i);
+        host.schedule_replica(i);
         // A snapshot that came from a leader also fails its transfer.
         if let WritePurpose::Install(install) = job.purpose {
             host.core.discard_received(*install, &mut host.replicas[i]);
@@ -53,8 +53,8 @@ impl Core {
 
     /// Begins a snapshot of a replica, so that log segments can be freed.
     pub(crate) fn start_compaction(&mut self, replica: &mut Replica, effects: &mut Effects) {
-        replica.durable.replay_instructions = 0;
-        let (meta, cut) = if replica.lanes.is_stateless() {
+        replica.durable.instructions_since_snapshot = 0;
+        let (meta, cut) = if replica.lanes.has_no_state_machine() {
             (replica.compact_limit().expect("a lane is covered only up to its state").clone(), None)
         } else {
             replica.snapshot_position(&self.map)
@@ -68,35 +68,41 @@ impl Core {
         &mut self,
         group: GroupId,
         purpose: WritePurpose,
-        stream: SnapshotStream,
+        snapshot_stream: SnapshotStream,
         effects: &mut Effects,
     ) {
         assert!(self.snapshots.write_job.is_none(), "one snapshot at a time on a core");
-        let number = self.next_id();
-        let job =
-            WriteJob { number, group, purpose, stream, offset: 0, at_end: false, throttle: None };
-        self.snapshots.write_job = Some(job);
+        let snapshot_id = self.next_id();
+        self.snapshots.write_job = Some(WriteJob {
+            snapshot_id,
+            group,
+            purpose,
+            snapshot_stream,
+            offset: 0,
+            at_end: false,
+            throttle: None,
+        });
         self.snapshots.is_chunk_due = true;
         self.snapshots.write_due_chunk(effects);
     }
 
     /// Frees a received state without installing it, and fails its transfer.
     pub(crate) fn discard_received(&mut self, install: PendingInstall, replica: &mut Replica) {
-        let PendingInstall { from, transfer, bytes, machine, .. } = install;
-        self.garbage.add_machine(machine);
-        replica.end_receiving(self, from, transfer, bytes, false);
+        let PendingInstall { from, transfer_id, bytes, machine, .. } = install;
+        self.states_to_free.add_machine(machine);
+        replica.end_receiving(self, from, transfer_id, bytes, false);
     }
 
     /// Acts on a snapshot of `replica` that has become durable: trims the log, or installs the
     /// received state.
     fn finish_snapshot_write(&mut self, job: WriteJob, replica: &mut Replica, now: Time) {
-        let SnapshotStream { meta, lane_positions, .. } = job.stream;
+        let SnapshotStream { meta, lane_positions, .. } = job.snapshot_stream;
         self.persistence.snapshot_completed();
         match job.purpose {
             WritePurpose::Compaction => {
                 self.persistence.log_mut().trim(job.group, meta.index);
                 replica.record_durable_snapshot(lane_positions);
-                replica.report_compacted(now, meta);
+                replica.report_snapshot_to_raft(now, meta);
             }
             WritePurpose::Install(install) => self.install_snapshot(*install, meta, replica, now),
         }
@@ -118,13 +124,13 @@ impl Core {
         if !wanted {
             return self.discard_received(install, replica);
         }
-        let PendingInstall { from, transfer, bytes, machine, lane_positions } = install;
+        let PendingInstall { from, transfer_id, bytes, machine, lane_positions } = install;
         let mark = wal::SnapshotPosition { index: meta.index, term: meta.term };
         self.persistence.log_mut().stage_reset(replica.group, mark);
         self.persistence.log_mut().trim(replica.group, meta.index);
         replica.install_snapshot(machine, lane_positions, meta.index, self);
         replica.step(now, raft::Input::SnapshotInstalled { from, snapshot: meta });
-        replica.end_receiving(self, from, transfer, bytes, true);
+        replica.end_receiving(self, from, transfer_id, bytes, true);
     }
 }
 
@@ -139,28 +145,31 @@ impl Replica {
             quarantine.repair_snapshot.take_if(|(meta, _)| meta.index <= applied)
         });
         let Some((meta, install)) = snapshot else { return };
-        let PendingInstall { from, transfer, bytes, machine, lane_positions } = install;
+        let PendingInstall { from, transfer_id, bytes, machine, lane_positions } = install;
         let healed = match lane_positions {
-            // A multi-leader group needs no replay here, because it applies its logs again from the snapshot's positions.
-            Some(lane_positions) => Some((machine, Some(lane_positions))),
+            // A multi-leader group needs no log replay here: it later reapplies each log from the snapshot onwards.
+            Some(_) => Some(machine),
             None if self.lanes.is_merging() => None,
-            None => self.replay_onto(core, machine).map(|machine| (machine, None)),
+            None => self.replay_applied_entries_onto(core, machine),
         };
-        if let Some((machine, lane_positions)) = healed {
-            self.set_state(machine, lane_positions, core);
+        if let Some(machine) = healed {
+            self.replace_state(machine, lane_positions, core);
             core.persistence.log_mut().trim(self.group, meta.index);
-            self.report_compacted(now, meta);
+            self.report_snapshot_to_raft(now, meta);
             self.end_quarantine();
-            self.end_receiving(core, from, transfer, bytes, true);
+            self.end_receiving(core, from, transfer_id, bytes, true);
         } else {
             tracing::warn!(group = %self.group, "the leader's state came too late to go on from");
-            self.end_receiving(core, from, transfer, bytes, false);
+            self.end_receiving(core, from, transfer_id, bytes, false);
         }
     }
 
-    /// Applies to `machine` the entries that this replica has applied beyond it; `None` if they are
-    /// not in memory.
-    fn replay_onto(&self, core: &mut Core, mut machine: Machine) -> Option<Machine> {
+    /// Catches `machine` up to this replica's applied index by replaying entries; `None` if they are not in memory.
+    fn replay_applied_entries_onto(
+        &self,
+        core: &mut Core,
+        mut machine: Machine,
+    ) -> Option<Machine> {
         let (context, map, group) = (self.reply_context(core), core.map.clone(), self.group);
         let mut slots = GroupSlots::load(&machine).expect("an annex is read where it is taken in");
         let mut shard_master = MasterState::from_machine(&machine);
@@ -170,8 +179,8 @@ impl Replica {
                 EntryKind::Command => {
                     let (machine, slots, map) = (&mut machine, &mut slots, &*map);
                     let shard_master = &mut shard_master;
-                    let hosted = ApplyTarget { group, machine, slots, shard_master, map };
-                    core.outbox.apply_to_completion(hosted, entry, context);
+                    let hosted = ReplicatedGroupState { group, machine, slots, shard_master, map };
+                    core.outbox.apply_entry_without_yielding(hosted, entry, context);
                 }
                 EntryKind::Noop | EntryKind::Configuration => {
                     apply_empty_entry(&mut machine, entry.index, entry.term, entry.timestamp);

@@ -21,18 +21,18 @@ use sunstar_wire::peer::PeerBody;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::chunk::{Chunk, ChunkAck};
+use crate::messages::chunk::{ChunkAck, SnapshotChunk};
 use crate::replica::Replica;
 use crate::state::snapshots::PendingInstall;
 use crate::state::snapshots::outgoing::{RetainedBytesMax, TransferProgress};
 use crate::state::snapshots::receiving::{ChunkResult, SnapshotReceiver, TransferId};
-use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotStream};
+use crate::state::snapshots::stream::{CHUNK_BYTES, SnapshotContents, SnapshotStream};
 
 /// The bytes by which incoming snapshots may exceed the node's `--memory`.
 const RECEIVE_SLACK_BYTES: u64 = 64 << 20;
 
-/// While a node's states and incoming snapshots together are smaller than this, no state is
-/// discarded to make room for a snapshot.
+/// A replica may discard its state machine to make room for an incoming snapshot, but only if the node's state machines
+/// and incoming snapshots together take at least this many bytes.
 const STATE_DISCARD_BYTES_MIN: u64 = 4 << 20;
 
 /// The approximate snapshot bytes restored per event-loop turn: one or two milliseconds of work with small keys.
@@ -46,9 +46,9 @@ impl Replica {
         }
         if self.machine.is_suspended() {
             // Requeue the snapshot request until the long-running command has finished.
-            let is_asked = self.output.snapshots.iter().any(|request| request.to == to);
+            let is_asked = self.raft_output.snapshots.iter().any(|request| request.to == to);
             let request = (self.is_leader() && !is_asked).then_some(raft::SnapshotRequest { to });
-            return self.output.snapshots.extend(request);
+            return self.raft_output.snapshots.extend(request);
         }
         let frozen_max = RetainedBytesMax(core.config.memory_max);
         if !core.peers.is_up(to)
@@ -58,14 +58,14 @@ impl Replica {
             self.step(now, raft::Input::SnapshotFailed { to });
             return;
         }
-        let (meta, cut) = if self.lanes.is_stateless() {
-            // A secondary lane's snapshot is only a log position, which the follower's state machine must reach first.
-            // So send the earliest possible one.
+        let (meta, cut) = if self.lanes.has_no_state_machine() {
+            // A multi-leader group's extra logs have no state, so their snapshot is only a log position. The follower's
+            // state machine must reach that position first, so send the earliest possible one.
             (self.raft.place_for(to), None)
         } else {
             self.snapshot_position(&core.map)
         };
-        core.retention.retain_for_follower(self.group, to, meta.index);
+        core.log_retention.retain_for_follower(self.group, to, meta.index);
         let identity = core.config.identity();
         let stream = SnapshotStream::from_machine(identity, self.group, &self.machine, meta, cut);
         let (transfer, term) = (core.next_id(), self.raft.term());
@@ -94,8 +94,9 @@ impl Replica {
         let term = self.raft.term();
         let led_term = self.is_trusted_leader().then_some(term);
         core.snapshots.outgoing.end_stale_transfers(self.group, led_term);
-        if let Some(receiver) = self.download.receiver.take_if(|it| it.sender.term != term) {
-            receiver.discard(&mut core.garbage);
+        if let Some(receiver) = self.incoming_snapshot.receiver.take_if(|it| it.sender.term != term)
+        {
+            receiver.discard(&mut core.states_to_free);
         }
     }
 
@@ -104,12 +105,12 @@ impl Replica {
         core: &mut Core,
         from: NodeId,
         term: Term,
-        chunk: &Chunk<'_>,
+        chunk: &SnapshotChunk<'_>,
         now: Time,
     ) {
-        let sender = TransferId { node: from, term, transfer: chunk.transfer };
+        let sender = TransferId { node: from, term, sequence_number: chunk.transfer_id };
         let current = term == self.raft.term();
-        self.raft.snapshot_offered(chunk.index, chunk.term, &mut self.output);
+        self.raft.snapshot_offered(chunk.index, chunk.term, &mut self.raft_output);
         let wanted = self.wants_snapshot(chunk.index);
         if current && !wanted {
             self.step(now, raft::Input::SnapshotRefused { from });
@@ -117,7 +118,8 @@ impl Replica {
         if !current || !wanted || self.is_stale_transfer(sender) {
             return self.send_snapshot_ack(core, sender, 0, true);
         }
-        let is_new_transfer = self.download.receiver.as_ref().is_none_or(|it| it.sender != sender);
+        let is_new_transfer =
+            self.incoming_snapshot.receiver.as_ref().is_none_or(|it| it.sender != sender);
         if is_new_transfer && chunk.offset > 0 {
             // The earlier chunks were lost, here or in transit.
             return self.send_snapshot_ack(core, sender, 0, false);
@@ -127,9 +129,9 @@ impl Replica {
         self.make_room_for_received(core, now);
         let covers = (chunk.index, chunk.term);
         let new_receiver = || Box::new(SnapshotReceiver::new(sender, covers));
-        let receiver = self.download.receiver.get_or_insert_with(new_receiver);
-        let others = core.usage.incoming_snapshot - self.last_usage.incoming_snapshot
-            + core.other_cores_received_bytes();
+        let receiver = self.incoming_snapshot.receiver.get_or_insert_with(new_receiver);
+        let others = core.usage.incoming_snapshot_bytes - self.last_usage.incoming_snapshot_bytes
+            + core.other_cores_snapshot_bytes();
         let bytes_max = core.config.memory_max.saturating_add(RECEIVE_SLACK_BYTES);
         match receiver.accept_chunk(chunk, bytes_max.saturating_sub(others)) {
             ChunkResult::Queued if core.snapshots.restore_queue.contains(&self.group) => {}
@@ -147,21 +149,21 @@ impl Replica {
     /// Discards the present state's keys if the node cannot hold them beside the received ones. The
     /// disk still has them, and the replica is quarantined until the new state is installed.
     fn make_room_for_received(&mut self, core: &mut Core, now: Time) {
-        let received = core.usage.incoming_snapshot + core.other_cores_received_bytes();
+        let received = core.usage.incoming_snapshot_bytes + core.other_cores_snapshot_bytes();
         let exceeds_limit =
             core.node_usage() + received > core.memory_footprint_max().max(STATE_DISCARD_BYTES_MIN);
         let may_discard = !self.is_leader() && !self.machine.is_suspended();
         if exceeds_limit && self.machine.key_count() > 0 && may_discard {
             if !self.is_quarantined() {
-                self.quarantine_for_gap(core, now);
+                self.quarantine_for_log_gap(core, now);
             }
-            self.machine.discard_keys(&mut core.garbage);
+            self.machine.discard_all_keys(&mut core.states_to_free);
         }
     }
 
     /// Restores the next queued snapshot chunk, if any. Returns its length, and whether another chunk is queued.
     fn restore_chunk(&mut self, core: &mut Core) -> Option<(usize, bool)> {
-        let receiver = self.download.receiver.as_mut()?;
+        let receiver = self.incoming_snapshot.receiver.as_mut()?;
         let bytes = receiver.restore_chunk()?;
         let (sender, restored) = (receiver.sender, receiver.restored_bytes);
         let more = !receiver.queued_chunks.is_empty();
@@ -175,8 +177,8 @@ impl Replica {
     }
 
     pub(crate) fn abort_receiving(&mut self, core: &mut Core) {
-        if let Some(receiver) = self.download.receiver.take() {
-            receiver.discard(&mut core.garbage);
+        if let Some(receiver) = self.incoming_snapshot.receiver.take() {
+            receiver.discard(&mut core.states_to_free);
         }
     }
 
@@ -189,38 +191,36 @@ impl Replica {
         bytes: u64,
         installed: bool,
     ) {
-        let ended = |TransferId { node, transfer: id, .. }| (node, id) == (from, transfer);
-        if let Some(ended) = self.download.receiver.take_if(|receiver| ended(receiver.sender)) {
+        let ended = |TransferId { node, sequence_number: id, .. }| (node, id) == (from, transfer);
+        if let Some(ended) = self.incoming_snapshot.receiver.take_if(|it| ended(it.sender)) {
             self.send_snapshot_ack(core, ended.sender, bytes, !installed);
         }
     }
 
     /// Whether `sender` has begun a later transfer since this one.
     fn is_stale_transfer(&self, sender: TransferId) -> bool {
-        let Some(receiver) = &self.download.receiver else { return false };
-        let TransferId { node, term, transfer } = receiver.sender;
-        (node, term) == (sender.node, sender.term) && transfer > sender.transfer
+        let Some(receiver) = &self.incoming_snapshot.receiver else { return false };
+        let TransferId { node, term, sequence_number } = receiver.sender;
+        (node, term) == (sender.node, sender.term) && sequence_number > sender.sequence_number
     }
 
     /// Verifies a snapshot whose last chunk is restored, and queues it to be written. Returns whether it was good.
     fn finish_received_snapshot(&mut self, core: &mut Core) -> bool {
-        let Some(receiver) = &mut self.download.receiver else { return false };
-        let TransferId { node: from, transfer, .. } = receiver.sender;
+        let Some(receiver) = &mut self.incoming_snapshot.receiver else { return false };
+        let TransferId { node: from, sequence_number: transfer_id, .. } = receiver.sender;
         let (group, bytes) = (self.group, receiver.restored_bytes);
         match std::mem::take(&mut receiver.loader).finish() {
-            Ok(loaded)
-                if loaded.group == group
-                    && (loaded.meta.index, loaded.meta.term) == receiver.last_entry =>
+            Ok(SnapshotContents { group: sent, meta, machine, lane_positions })
+                if sent == group && (meta.index, meta.term) == receiver.last_entry =>
             {
-                let (machine, lane_positions) = (loaded.machine, loaded.lane_positions);
                 receiver.state_bytes = machine.bytes();
-                let install = PendingInstall { from, transfer, bytes, machine, lane_positions };
-                core.snapshots.pending_installs.push_back((group, loaded.meta, install));
+                let install = PendingInstall { from, transfer_id, bytes, machine, lane_positions };
+                core.snapshots.pending_installs.push_back((group, meta, install));
                 true
             }
             Ok(loaded) => {
                 tracing::warn!(%group, %from, sent = %loaded.group, "a snapshot other than announced is refused");
-                core.garbage.add_machine(loaded.machine);
+                core.states_to_free.add_machine(loaded.machine);
                 false
             }
             Err(error) => {
@@ -231,21 +231,21 @@ impl Replica {
     }
 
     fn send_snapshot_ack(&self, core: &mut Core, to: TransferId, next_offset: u64, failed: bool) {
-        let ack = PeerBody::SnapshotAck { transfer: to.transfer, next_offset, failed };
+        let ack = PeerBody::SnapshotAck { transfer: to.sequence_number, next_offset, failed };
         core.peers.send_body(to.node, self.group, self.raft.term(), &ack);
     }
 
     /// Sends the state to a quarantined member that has asked for it.
-    pub(crate) fn handle_state_request(&mut self, core: &mut Core, from: NodeId, now: Time) {
+    pub(crate) fn send_state_to_quarantined(&mut self, core: &mut Core, from: NodeId, now: Time) {
         if self.is_trusted_leader() && self.raft.configuration().is_member(from) {
             self.send_snapshot(core, from, now);
         }
     }
 }
 
-/// Ends a transfer that holds too much memory. The follower asks again.
+/// Aborts sending a snapshot that keeps too much memory in use. The follower will ask for a snapshot again.
 pub(crate) fn abort_snapshot_send(host: &mut Host, now: Time, group: GroupId, to: NodeId) {
-    host.core.snapshots.outgoing.abort_for_memory((group, to));
+    host.core.snapshots.outgoing.abort_to_free_memory((group, to));
     if let Some(i) = host.index_of(group) {
         host.step_raft(now, i, raft::Input::SnapshotFailed { to });
     }
@@ -257,7 +257,7 @@ pub(crate) fn restore_received(host: &mut Host) {
     while left > 0 {
         let Some(group) = host.core.snapshots.restore_queue.pop_front() else { break };
         let Some(i) = host.index_of(group) else { continue };
-        host.touch(i);
+        host.schedule_replica(i);
         let restored = host.replicas[i].restore_chunk(&mut host.core);
         let (bytes, more) = restored.unwrap_or_default();
         left = left.saturating_sub(bytes);

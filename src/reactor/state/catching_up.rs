@@ -30,7 +30,7 @@ pub struct ReplayProgress {
     /// The total number of log entries to replay on top of the snapshots.
     pub entries: u64,
     /// The part of `entries` that is not applied yet.
-    pub rest: u64,
+    pub unapplied: u64,
     /// Whether a group led by this core still has entries to replay, so that its commands wait.
     pub blocks_commands: bool,
 }
@@ -48,7 +48,7 @@ impl CatchUpProgress {
         }
     }
 
-    /// Forgets entries that a leader has truncated, before new ones reuse their indices.
+    /// Lowers the catch-up target after a leader has truncated the log, so that new entries do not count as backlog.
     pub(crate) fn clamp_to_log(&mut self, raft: &Raft) {
         self.log_end = self.log_end.min(raft.last_index());
     }
@@ -67,7 +67,7 @@ impl CatchUpProgress {
     pub(crate) fn add_to_replay(&self, replay: &mut ReplayProgress, raft: &Raft, leads: bool) {
         let left = self.log_end.0.saturating_sub(raft.applied_index().0);
         replay.entries += self.log_end.0.saturating_sub(self.snapshot_index.0);
-        replay.rest += left;
+        replay.unapplied += left;
         replay.blocks_commands |= leads && left > 0;
     }
 }

@@ -8,32 +8,32 @@ use std::cell::Cell;
 use sunstar_base::{Bytes, GroupId, Index, Term, WallTime};
 use sunstar_kv::{Machine, Operation};
 use sunstar_txn::Step;
-use sunstar_txn::envelope::transaction_step;
+use sunstar_txn::envelope::peek_step_and_transaction;
 use sunstar_wire::client::{Request, parse_request};
 use sunstar_wire::frame::{self, FrameKind};
 
-use super::skipping::{CommandId, EntryId};
+use super::skipping::{EntryId, LoggedCommandId};
 use crate::convert;
 
 thread_local! {
     static ENTRY: Cell<Option<EntryId>> = const { Cell::new(None) };
     static POSITION: Cell<Option<u32>> = const { Cell::new(None) };
-    /// The entry's payload. Read only while there is an entry, because a thread's first use
-    /// registers a destructor, which allocates.
+    /// The payload of the entry being applied. Read it only while there is such an entry: a thread's first access to
+    /// this thread-local registers a destructor, which allocates.
     static PAYLOAD: Cell<Bytes> = const { Cell::new(Bytes::new()) };
 }
 
 /// An entry that a thread was in the middle of applying.
-pub struct CurrentEntry {
+pub struct EntryBeingApplied {
     id: EntryId,
     command_position: Option<u32>,
     payload: Bytes,
 }
 
 /// A guard: the thread counts as applying an entry until this is dropped.
-pub(crate) struct ApplyGuard(());
+pub(crate) struct ApplyingEntryGuard(());
 
-impl CurrentEntry {
+impl EntryBeingApplied {
     /// Takes the entry that this thread is applying, if any. Only [`describe`](Self::describe)
     /// allocates.
     pub fn take() -> Option<Self> {
@@ -57,17 +57,17 @@ impl CurrentEntry {
     }
 
     /// The command that was being executed; `None` during the group's own work, such as expiry or moving a slot.
-    pub fn command(&self) -> Option<CommandId> {
-        let transaction = self.with_operation(transaction_ended_by)?;
-        Some(CommandId { entry: self.id, position: self.command_position?, transaction })
+    pub fn command(&self) -> Option<LoggedCommandId> {
+        let transaction = self.inspect_running_command(transaction_ended_by)?;
+        Some(LoggedCommandId { entry: self.id, position: self.command_position?, transaction })
     }
 
     /// The name and keys of the command that was being executed.
     pub fn describe(&self) -> Option<String> {
-        self.with_operation(|operation| operation.describe())
+        self.inspect_running_command(|operation| operation.describe())
     }
 
-    fn with_operation<T>(&self, inspect: impl FnOnce(Operation<'_>) -> T) -> Option<T> {
+    fn inspect_running_command<T>(&self, inspect: impl FnOnce(Operation<'_>) -> T) -> Option<T> {
         let mut position = self.command_position? as usize;
         for frame in frame::trusted_frames(&self.payload) {
             if frame.kind == FrameKind::Write
@@ -83,7 +83,7 @@ impl CurrentEntry {
     }
 }
 
-impl ApplyGuard {
+impl ApplyingEntryGuard {
     /// Marks the thread as applying an entry. `position`: the command in which the entry was
     /// suspended, if it was.
     pub(crate) fn new(id: EntryId, payload: &Bytes, position: Option<u32>) -> Self {
@@ -94,7 +94,7 @@ impl ApplyGuard {
     }
 }
 
-impl Drop for ApplyGuard {
+impl Drop for ApplyingEntryGuard {
     fn drop(&mut self) {
         ENTRY.set(None);
         PAYLOAD.take();
@@ -119,15 +119,14 @@ pub(crate) fn apply_empty_entry(
     timestamp: WallTime,
 ) {
     let id = EntryId { group: machine.group(), index, timestamp };
-    let _entered = ApplyGuard::new(id, &Bytes::new(), None);
+    let _entered = ApplyingEntryGuard::new(id, &Bytes::new(), None);
     machine.begin_entry(index, term, timestamp);
 }
 
-/// The transaction's nonce, if `operation` is one of the steps that any node may send to finish a
-/// transaction.
+/// Returns a cross-group transaction's ID if `operation` is a request to finish it, which any node may send.
 fn transaction_ended_by(operation: Operation<'_>) -> Option<u64> {
     let Operation::Call { call, .. } = operation else { return None };
-    let (step, transaction) = transaction_step(call)?;
+    let (step, transaction) = peek_step_and_transaction(call)?;
     matches!(step, Step::Run | Step::Drop | Step::Resolve | Step::Forget)
         .then_some(transaction.nonce)
 }
@@ -141,19 +140,20 @@ mod tests {
 
     use super::*;
 
-    const ID: EntryId = EntryId { group: GroupId(1), index: Index(9), timestamp: WallTime(5) };
+    const SAMPLE_ENTRY_ID: EntryId =
+        EntryId { group: GroupId(1), index: Index(9), timestamp: WallTime(5) };
 
     fn payload_of(frames: &[&[Vec<u8>]]) -> Bytes {
         let mut payload = Vec::new();
         for calls in frames {
-            encode_open_session(1, ID.group, &mut payload);
+            encode_open_session(1, SAMPLE_ENTRY_ID.group, &mut payload);
             let mut builder = RequestBuilder::new();
             for (value, sequence) in calls.iter().zip((1..).map(Sequence)) {
                 let (kind, key) = (OperationKind::Call, &[0, 0]);
                 let call = wire::Operation { sequence, kind, flags: 0, key, value, expected: &[] };
                 builder.push(&call);
             }
-            builder.encode_write(1, ID.group, SessionId(1), Sequence(1), &mut payload);
+            builder.encode_write(1, SAMPLE_ENTRY_ID.group, SessionId(1), Sequence(1), &mut payload);
         }
         Bytes::copy_of(&payload)
     }
@@ -182,19 +182,20 @@ mod tests {
             ("CROSS RUN", Some(7)),
         ];
         for (position, (description, transaction)) in (0..).zip(expected) {
-            let _entered = ApplyGuard::new(ID, &payload, Some(position));
-            let current = CurrentEntry::take().expect("it was entered");
+            let _entered = ApplyingEntryGuard::new(SAMPLE_ENTRY_ID, &payload, Some(position));
+            let current = EntryBeingApplied::take().expect("it was entered");
             assert_eq!(current.describe().as_deref(), Some(description));
-            assert_eq!(current.command(), Some(CommandId { entry: ID, position, transaction }));
+            let id = LoggedCommandId { entry: SAMPLE_ENTRY_ID, position, transaction };
+            assert_eq!(current.command(), Some(id));
         }
     }
 
     #[test]
     fn no_command_is_reported_outside_execution() {
         let payload = payload_of(&[&[call_of(["DEL", "a"])]]);
-        drop(ApplyGuard::new(ID, &payload, Some(0)));
-        assert!(CurrentEntry::take().is_none());
-        let _entered = ApplyGuard::new(ID, &payload, None);
-        assert_eq!(CurrentEntry::take().map(|it| it.command()), Some(None));
+        drop(ApplyingEntryGuard::new(SAMPLE_ENTRY_ID, &payload, Some(0)));
+        assert!(EntryBeingApplied::take().is_none());
+        let _entered = ApplyingEntryGuard::new(SAMPLE_ENTRY_ID, &payload, None);
+        assert_eq!(EntryBeingApplied::take().map(|it| it.command()), Some(None));
     }
 }

@@ -40,12 +40,12 @@ impl GroupDirectory {
     /// Creates a directory that lists each group of `map` with its founding members.
     pub(crate) fn new(map: &ShardMap) -> Self {
         let mut directory = Self { groups: VecMap::new(), revision: 0 };
-        directory.follow_map(map);
+        directory.update_from_shard_map(map);
         directory
     }
 
     /// Adds the groups that are new in `map`, and drops those that it no longer lists.
-    pub(crate) fn follow_map(&mut self, map: &ShardMap) {
+    pub(crate) fn update_from_shard_map(&mut self, map: &ShardMap) {
         self.revision += 1;
         self.groups.retain(|&group, _| map.group(group).is_some());
         for info in map.all_groups() {
@@ -59,7 +59,7 @@ impl GroupDirectory {
     }
 
     /// Merges an announcement into the directory. Returns whether it changed a known group.
-    pub(crate) fn update(&mut self, group: GroupId, location: &GroupLocation) -> bool {
+    pub(crate) fn merge_announcement(&mut self, group: GroupId, location: &GroupLocation) -> bool {
         let Some(known) = self.groups.get_mut(&group) else { return false };
         let (moved, elected) = (location.committed > known.committed, location.term > known.term);
         if moved {
@@ -82,8 +82,8 @@ impl GroupDirectory {
         self.groups.get(&group)
     }
 
-    /// Whether a committed configuration at or after `position` (term and index) excludes `node` from `group`. This
-    /// overrides the possibly uncommitted configuration at `position` in the replica's own log.
+    /// Whether `node` is known to be out of `group`, by a committed configuration at least as new as `position`. A
+    /// replica trusts this over the configuration at `position` in its own log, which may be uncommitted.
     pub(crate) fn excludes(&self, group: GroupId, node: NodeId, position: (Term, Index)) -> bool {
         let known = self.groups.get(&group).filter(|known| known.committed >= position);
         known.is_some_and(|known| !known.configuration.is_member(node))
@@ -113,15 +113,16 @@ mod tests {
             directory.excludes(GROUP, NodeId(1), (Term(term), Index(index)))
         };
         assert!(!excludes(&directory, 0, 0), "a member at first");
-        assert!(directory.update(GROUP, &location(9, 2, 3, 2)));
-        assert!(!directory.update(GROUP, &location(9, 2, 3, 2)), "nothing new");
-        assert!(directory.update(GROUP, &location(4, 1, 5, 1)), "an older place, a later leader");
+        assert!(directory.merge_announcement(GROUP, &location(9, 2, 3, 2)));
+        assert!(!directory.merge_announcement(GROUP, &location(9, 2, 3, 2)), "nothing new");
+        let is_new = directory.merge_announcement(GROUP, &location(4, 1, 5, 1));
+        assert!(is_new, "an older place, a later leader");
         assert_eq!(directory.find(GROUP), Some(&location(9, 2, 5, 1)));
         assert!(excludes(&directory, 2, 8));
         assert!(excludes(&directory, 2, 9), "whatever stands there");
         assert!(excludes(&directory, 1, 12), "begun in an earlier term, and lost");
         assert!(!excludes(&directory, 2, 10), "that is known better there");
         assert!(!excludes(&directory, 3, 7), "in a later term too");
-        assert!(!directory.update(GroupId(7), &location(9, 2, 3, 2)), "no such group");
+        assert!(!directory.merge_announcement(GroupId(7), &location(9, 2, 3, 2)), "no such group");
     }
 }

@@ -9,7 +9,7 @@ use sunstar_raft::Raft;
 const LEADER_CHECKS_PER_TIMEOUT: u64 = 4;
 
 /// How often the pause between failed attempts at a handover doubles, at most.
-const PAUSE_DOUBLINGS_MAX: u32 = 6;
+const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
 /// A replica's view of its group's leadership, updated after every Raft step.
 #[derive(Debug, Default)]
@@ -22,12 +22,12 @@ pub(crate) struct Leadership {
     /// How often this replica has tried to hand over since it began to lead.
     transfer_attempts: u32,
     /// How often this replica has handed over since its node began to stop.
-    pub shutdown_transfers: u32,
+    pub shutdown_transfer_count: u32,
     /// The earliest time of the next attempt to hand over to a preferred or better connected node,
     /// or away from a full disk.
     next_attempt_at: Time,
     /// The voters that this leader has asked to take over because its disk or memory is full.
-    tried_successors: Vec<NodeId>,
+    voters_asked_to_lead: Vec<NodeId>,
     /// The members that have said that they are unfit to lead, and whether this one is.
     pub broken_links: BrokenLinks,
 }
@@ -37,7 +37,7 @@ impl Leadership {
     pub(crate) fn update_from_raft(&mut self, now: Time, leads: bool, raft: &Raft) {
         if !leads {
             self.leads_since = None;
-            self.tried_successors.clear();
+            self.voters_asked_to_lead.clear();
         } else if self.leads_since.is_none() {
             self.leads_since = Some(now);
             self.transfer_attempts = 0;
@@ -67,30 +67,30 @@ impl Leadership {
     }
 
     /// Whether the backoff after the last transfer attempt is over.
-    pub(crate) fn may_retry(&self, now: Time) -> bool {
+    pub(crate) fn may_retry_transfer(&self, now: Time) -> bool {
         now >= self.next_attempt_at
     }
 
     /// Whether `node` was already asked to take over leadership because the disk or memory here is full.
     pub(crate) fn has_asked_to_lead(&self, node: NodeId) -> bool {
-        self.tried_successors.contains(&node)
+        self.voters_asked_to_lead.contains(&node)
     }
 
     /// Records that `node` was asked to take over leadership because the disk or memory here is full.
     pub(crate) fn mark_asked_to_lead(&mut self, node: NodeId) {
-        self.tried_successors.push(node);
+        self.voters_asked_to_lead.push(node);
     }
 
     /// Records that no voter accepted the leadership transfer. All voters are asked again after a backoff.
-    pub(crate) fn restart_after_pause(&mut self, now: Time, pause: Micros) {
-        self.tried_successors.clear();
+    pub(crate) fn back_off_failed_transfer(&mut self, now: Time, pause: Micros) {
+        self.voters_asked_to_lead.clear();
         self.record_transfer_attempt(now, pause);
     }
 
     /// Records an attempt to hand over, and sets the pause before the next, which doubles each time.
     pub(crate) fn record_transfer_attempt(&mut self, now: Time, pause: Micros) {
         self.next_attempt_at =
-            now + Micros(pause.0 << self.transfer_attempts.min(PAUSE_DOUBLINGS_MAX));
+            now + Micros(pause.0 << self.transfer_attempts.min(BACKOFF_DOUBLINGS_MAX));
         self.transfer_attempts += 1;
     }
 }
@@ -102,23 +102,23 @@ pub(crate) fn leader_check_interval(election_timeout: Micros) -> Micros {
 /// Which members cannot reach each other, or are otherwise unfit to lead.
 #[derive(Debug, Default)]
 pub(crate) struct BrokenLinks {
-    /// The voters that this replica of a lane cannot reach, and since when.
-    pub unreachable: VecMap<NodeId, Time>,
+    /// For one Raft log of a multi-leader group: the voters that this replica cannot reach, and since when.
+    pub unreachable_voters: VecMap<NodeId, Time>,
     /// When each other member last reported itself unfit to lead, and the voters that it could not reach. A report is
     /// valid for one election timeout, and is sent four times per timeout.
-    reports: VecMap<NodeId, (Time, Vec<NodeId>)>,
+    unreachable_voter_reports: VecMap<NodeId, (Time, Vec<NodeId>)>,
 }
 
 impl BrokenLinks {
     /// Records that `node` is unfit to lead and cannot reach the voters in `missed`.
     pub(crate) fn record_report(&mut self, node: NodeId, missed: &[[u8; 8]], now: Time) {
         let missed = missed.iter().take(NODES_MAX).map(|&id| NodeId(u64::from_le_bytes(id)));
-        self.reports.insert(node, (now, missed.collect()));
+        self.unreachable_voter_reports.insert(node, (now, missed.collect()));
     }
 
-    /// Returns the voters that `node` cannot reach, if it has recently reported itself unfit to lead.
+    /// If `node` recently reported that it is unfit to lead, returns the voters that it cannot reach, if any.
     pub(crate) fn report(&self, node: NodeId, timeout: Micros, now: Time) -> Option<&[NodeId]> {
-        let (at, missed) = self.reports.get(&node)?;
+        let (at, missed) = self.unreachable_voter_reports.get(&node)?;
         (now < *at + timeout).then_some(&missed[..])
     }
 

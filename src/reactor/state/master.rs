@@ -9,17 +9,17 @@ use crate::convert::map::{
     MapBytesError, author_of_command, decode_command, decode_map, decode_master, encode_master,
 };
 
-/// The shard master, in a replica of group 0; empty in any other.
+/// The shard master's replicated state. Every replica has one, but it is empty except in group 0.
 #[derive(Default)]
 pub(crate) struct MasterState {
     /// The shard master as of `machine.applied()`. The state machine stores an encoded copy as its metadata.
     pub master: Option<Box<Master>>,
     /// The results of the requests to the shard master that were applied in this event-loop turn.
     pub applied_results: Vec<MasterDecision>,
-    /// Whether bootstrap requested concentrating the slots in few groups, and no entry has tried that yet. Not
-    /// replicated state: only leaders act on it, and snapshots omit it.
-    pub should_concentrate_slots: bool,
-    /// The policy requested at bootstrap, until an entry sets one. Like `should_concentrate_slots`, it is not replicated state.
+    /// Whether the new cluster was configured to put all slots in a few groups, and no log entry has attempted that
+    /// yet. This is not replicated state: only leaders act on it, and snapshots omit it.
+    pub should_gather_slots: bool,
+    /// The policy requested at bootstrap, until an entry sets one. Like `should_gather_slots`, it is not replicated state.
     pub initial_policy: Option<PolicyOverrides>,
 }
 
@@ -33,7 +33,7 @@ impl MasterState {
 
     /// Reloads the shard master from the newly installed state `machine`. Results not yet sent to callers are kept.
     pub(crate) fn reload(&mut self, machine: &Machine) {
-        (self.should_concentrate_slots, self.initial_policy) = (false, None);
+        (self.should_gather_slots, self.initial_policy) = (false, None);
         self.master = decode_shard_master(machine).expect("an annex is read where it is taken in");
     }
 
@@ -62,10 +62,10 @@ impl MasterState {
         }
         match decode_map(map) {
             Ok(mut map) => {
-                self.should_concentrate_slots = std::mem::take(&mut map.layout) == Layout::New;
+                self.should_gather_slots = std::mem::take(&mut map.layout) == Layout::New;
                 self.initial_policy = balances.map(PolicyOverrides::for_new_cluster);
                 self.master = Some(Box::new(Master::new(map)));
-                self.store_in_machine(machine);
+                self.save_to_state_machine(machine);
             }
             Err(error) => tracing::error!(%error, "a first shard map that is none is passed over"),
         }
@@ -80,29 +80,28 @@ impl MasterState {
         let result = if command.is_empty() {
             Ok(None)
         } else {
-            // Older releases read only the base command, without placement amendments. Do the same in their cluster
-            // version.
+            // Older releases ignore the placement adjustments attached to a command. Until the cluster version supports
+            // them, ignore them here too, so that all replicas agree.
             let amends = machine.rules().amends_placements();
-            match decode_command(command).map(|it| if amends { it } else { it.base().clone() }) {
-                Ok(command) if exceeds_node_limit(master, &command, machine.version()) => {
+            let decoded = decode_command(command);
+            match decoded.map(|it| if amends { it } else { it.without_amendment().clone() }) {
+                Ok(command) if exceeds_node_limit(master, &command, machine.cluster_version()) => {
                     Err(Refusal::TooManyNodes)
                 }
-                // Older programs cannot read this command, and skip it.
-                Ok(command) if command.needs_version_5() && !machine.rules().has_policy() => {
-                    return;
-                }
+                // Older releases cannot decode this command and skip it, so skip it here too, to keep replicas identical.
+                Ok(command) if command.needs_version_5() && !machine.rules().has_policy() => return,
                 Ok(command @ Command::SetLeader { group, .. })
                     if command.chooses_lane_leader() && !machine.rules().keeps_lane_leaders() =>
                 {
                     Err(Refusal::UnknownGroup(group))
                 }
                 Ok(Command::Catalogue(change)) => {
-                    master.change_catalogue(&change, at, machine.version()).map(Some)
+                    master.change_catalogue(&change, at, machine.cluster_version()).map(Some)
                 }
                 Ok(command) => {
-                    self.should_concentrate_slots &= !matches!(command.base(), Command::Arrange(_));
-                    self.initial_policy
-                        .take_if(|_| matches!(command.base(), Command::SetPolicy(_)));
+                    let base = command.without_amendment();
+                    self.should_gather_slots &= !matches!(base, Command::Arrange(_));
+                    self.initial_policy.take_if(|_| matches!(base, Command::SetPolicy(_)));
                     master.apply_with_author(&command, at, author.as_deref()).map(Some)
                 }
                 Err(error) => {
@@ -115,18 +114,18 @@ impl MasterState {
 
     /// Whether the shard master was recovered by force, and the groups are not reconciled yet.
     pub(crate) fn is_recovered(&self) -> bool {
-        self.master.as_ref().is_some_and(|master| master.pending_recovery().is_some())
+        self.master.as_ref().is_some_and(|master| master.unreconciled_lost_groups().is_some())
     }
 
     /// Records that the shard master's group was force-recovered from a lost quorum, and so may have lost entries.
     pub(crate) fn apply_forced_recovery(&mut self, machine: &mut Machine, abandoned: Vec<GroupId>) {
         let Some(master) = self.master.as_mut() else { return };
         master.begin_recovery(abandoned);
-        self.store_in_machine(machine);
+        self.save_to_state_machine(machine);
     }
 
-    /// Applies the slot owners decided after a forced recovery. The shard master may refuse: see `Master::reconcile`.
-    pub(crate) fn reconcile(
+    /// Applies the slot owners decided after a forced recovery. The shard master may refuse: see `Master::finish_recovery`.
+    pub(crate) fn apply_slot_reconciliation(
         &mut self,
         machine: &mut Machine,
         newest: &[u8],
@@ -135,19 +134,19 @@ impl MasterState {
         losses: LostSlots,
     ) {
         let (Some(master), Ok(newest)) = (self.master.as_mut(), decode_map(newest)) else { return };
-        let result = master.reconcile(newest, epoch, abandoned, losses, machine.applied().2);
+        let result = master.finish_recovery(newest, epoch, abandoned, losses, machine.applied().2);
         self.record_decision(machine, result.map(Some));
     }
 
     fn record_decision(&mut self, machine: &mut Machine, result: Result<Option<u64>, Refusal>) {
         let (index, term, _) = machine.applied();
         if result.as_ref().is_ok_and(Option::is_some) {
-            self.store_in_machine(machine);
+            self.save_to_state_machine(machine);
         }
         self.applied_results.push(MasterDecision { term, index, result });
     }
 
-    fn store_in_machine(&self, machine: &mut Machine) {
+    fn save_to_state_machine(&self, machine: &mut Machine) {
         let master = self.master.as_ref().expect("there is one");
         let bytes = encode_master(master);
         machine.set_host_metadata(Bytes::copy_of(&bytes));
@@ -184,7 +183,7 @@ pub(crate) fn decode_shard_master(machine: &Machine) -> Result<Option<Box<Master
 
 /// The entry in which a leader last proposed a newer version. It proposes no other until that index is applied.
 #[derive(Default)]
-pub(crate) struct UpgradeIndex(pub Index);
+pub(crate) struct UpgradeProposalIndex(pub Index);
 
 #[cfg(test)]
 mod tests {

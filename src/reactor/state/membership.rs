@@ -9,8 +9,8 @@ pub(crate) struct Membership {
     pub presence: Presence,
     /// The facts last used to decide whether the replica stays on this node. A change triggers a new decision.
     pub last_presence_inputs: Option<PresenceInputs>,
-    /// The replica's last announcement of its group: the configuration's index, the leader's term, and the term of the
-    /// last committed entry.
+    /// Identifies what this replica last told other nodes about its group's members and leader: the configuration's log
+    /// index, the leader's term, and the term of the last committed entry.
     pub last_announced: (Index, Term, Term),
     /// When all nodes were last queried for the group's members and leader.
     pub location_queried_at: Time,
@@ -19,7 +19,7 @@ pub(crate) struct Membership {
     /// The shard map epoch in which the group was assigned its current members.
     pub epoch: u64,
     /// The members that the map names, ascending; empty if it no longer lists the group.
-    pub map_members: Vec<NodeId>,
+    pub members_in_shard_map: Vec<NodeId>,
 }
 
 impl Membership {
@@ -34,23 +34,23 @@ pub(crate) enum Presence {
     #[default]
     Hosted,
     /// The replica is here but not a member of its group. It is retired unless it becomes a member.
-    Leaving {
+    NonMember {
         /// When a leader last contacted the replica. A replica that is still being caught up must not be retired.
         last_contact_at: Time,
     },
     /// The replica has left. Its retirement is being logged, and its snapshot files removed.
-    Deleting,
+    DeletingReplica,
     /// The replica is deleted. Only its entry in the core's replica list remains, with its term and vote.
-    Absent,
+    ReplicaDeleted,
 }
 
-/// The inputs that decide whether a replica belongs here, once its configuration is committed. They
-/// change only with elections and members, so comparing them spares the decision in most turns.
+/// The facts that decide whether a replica with a committed configuration stays on this core or is deleted. They change
+/// only with elections and membership, and the decision is repeated only when they do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PresenceInputs {
     /// The index of the configuration in force, which is committed.
     pub configuration_index: Index,
     pub is_leader: bool,
     /// The change counter of the core's directory of group members and leaders, which also tracks the shard map.
-    pub directory_revision: u64,
+    pub group_directory_revision: u64,
 }

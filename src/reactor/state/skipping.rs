@@ -16,7 +16,7 @@ use sunstar_base::{GroupId, Index, WallTime};
 
 /// Names one command of one group's log. Its text ends in a checksum, so that a typing error names no other command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CommandId {
+pub struct LoggedCommandId {
     pub(crate) entry: EntryId,
     /// The command's position in the entry; for an atomic batch, that of its first command.
     pub(crate) position: u32,
@@ -24,7 +24,7 @@ pub struct CommandId {
     pub(crate) transaction: Option<u64>,
 }
 
-/// Identifies an entry by its index in apply order, which in a multi-leader group spans all of the group's logs.
+/// Identifies an entry by its index. A multi-leader group uses the index in the merged order of all its logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryId {
     pub group: GroupId,
@@ -33,36 +33,36 @@ pub(crate) struct EntryId {
     pub timestamp: WallTime,
 }
 
-/// The error for a text that is no [`CommandId`].
+/// The error for a text that is no [`LoggedCommandId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not the ID of a command: copy it whole from the log of a node that aborted")]
-pub struct NotACommandId(String);
+pub struct ParseCommandIdError(String);
 
 #[derive(Default)]
-pub(crate) struct SkippedCommands {
-    commands: Vec<CommandId>,
+pub(crate) struct CommandSkipList {
+    commands: Vec<LoggedCommandId>,
     /// The commands from `--skip-commands` not yet known to be covered by a local snapshot (see `storage::skipped`).
-    pub awaiting_snapshot: Vec<CommandId>,
+    pub not_yet_in_snapshot: Vec<LoggedCommandId>,
 }
 
-impl SkippedCommands {
-    pub(crate) fn new(commands: &[CommandId]) -> Self {
-        Self { commands: commands.to_vec(), awaiting_snapshot: commands.to_vec() }
+impl CommandSkipList {
+    pub(crate) fn new(commands: &[LoggedCommandId]) -> Self {
+        Self { commands: commands.to_vec(), not_yet_in_snapshot: commands.to_vec() }
     }
 
-    pub(crate) fn in_entry(&self, entry: EntryId) -> impl Iterator<Item = CommandId> {
+    pub(crate) fn in_log_entry(&self, entry: EntryId) -> impl Iterator<Item = LoggedCommandId> {
         self.commands.iter().copied().filter(move |command| command.entry == entry)
     }
 
-    /// Whether a command that would finish the transaction with this nonce is being skipped.
-    pub(crate) fn blocks_transaction(&self, nonce: u64) -> bool {
+    /// Whether an operator has told replicas to skip a command that would finish the transaction with the ID `nonce`.
+    pub(crate) fn skips_end_of_transaction(&self, nonce: u64) -> bool {
         self.commands.iter().any(|command| command.transaction == Some(nonce))
     }
 }
 
-impl CommandId {
-    /// Returns this ID without its transaction nonce. Skipping by that ID skips only the command, so nodes can still
-    /// finish its transaction.
+impl LoggedCommandId {
+    /// Returns this command ID without its transaction ID. An operator who skips the result skips only that one
+    /// command, so nodes can still finish the transaction that it belongs to.
     #[must_use]
     pub const fn without_transaction(self) -> Self {
         Self { transaction: None, ..self }
@@ -88,7 +88,7 @@ impl CommandId {
 }
 
 /// Formats the ID without allocating, because it is written when a process crashes.
-impl fmt::Display for CommandId {
+impl fmt::Display for LoggedCommandId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let EntryId { group, index, timestamp } = self.entry;
         write!(f, "{group}-{}-{}-{:x}", index.0, self.position, timestamp.0)?;
@@ -99,11 +99,11 @@ impl fmt::Display for CommandId {
     }
 }
 
-impl FromStr for CommandId {
-    type Err = NotACommandId;
+impl FromStr for LoggedCommandId {
+    type Err = ParseCommandIdError;
 
-    fn from_str(text: &str) -> Result<Self, NotACommandId> {
-        Self::parse(text).ok_or_else(|| NotACommandId(text.to_owned()))
+    fn from_str(text: &str) -> Result<Self, ParseCommandIdError> {
+        Self::parse(text).ok_or_else(|| ParseCommandIdError(text.to_owned()))
     }
 }
 
@@ -116,14 +116,14 @@ mod tests {
         let timestamp = WallTime(1_800_000_000_000_000);
         let entry = EntryId { group: GroupId(12), index: Index(4_711), timestamp };
         for transaction in [None, Some(0xfeed_f00d)] {
-            let id = CommandId { entry, position: 30, transaction };
+            let id = LoggedCommandId { entry, position: 30, transaction };
             let text = id.to_string();
             assert_eq!(text.parse(), Ok(id));
             for at in 0..text.len() {
                 let (before, after) = (&text[..at], &text[at + 1..]);
                 let typed = "0123456789abcdefg-.".chars().map(|it| format!("{before}{it}{after}"));
                 for typed in typed.chain([before.to_owned(), format!("{before}{after}")]) {
-                    assert!(CommandId::parse(&typed).is_none_or(|it| it == id), "{typed}");
+                    assert!(LoggedCommandId::parse(&typed).is_none_or(|it| it == id), "{typed}");
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! A core's status reports.
 //!
-//! Owns only the search for large keys (`usage`). Defines the status types, which `report` and `turn::queries` fill in,
-//! and decides `readiness`.
+//! This module defines the status types, which `report` and `turn::queries` fill in, and decides whether the core is
+//! ready (`readiness`). Its only state is that of the search for large keys (`usage`).
 
 pub(crate) mod readiness;
 mod report;
@@ -113,14 +113,14 @@ pub struct GroupStatus {
     pub last_index: Index,
     /// The entry the newest snapshot covers.
     pub snapshot_index: Index,
-    /// Entries in the log that are not applied; with several lanes, in any of their logs.
+    /// The number of log entries not applied yet. For a multi-leader group, this covers all its Raft logs.
     pub unapplied: u64,
     /// The entries still to apply after a restart: those in the local log, or committed by the leader by then.
     pub catching_up: u64,
     /// For a multi-leader group: the recent mean time, in µs, that committed entries waited for its other logs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_wait_us: Option<u64>,
-    /// For a group with several lanes: the status of each, as far as is known here.
+    /// For a multi-leader group: the status of each of its Raft logs (lanes), as far as this core knows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lanes: Vec<LaneStatus>,
     /// The number of slots that the group serves.
@@ -175,11 +175,11 @@ pub struct CoreMemoryStats {
     pub state_bytes: u64,
     /// Bytes reserved beyond `state_bytes`.
     pub reserved_bytes: u64,
-    /// The bytes held only by copy-on-write images, as last measured.
-    pub image_bytes: u64,
+    /// The bytes of old data that only copy-on-write snapshots keep in memory, as last measured.
+    pub cow_image_bytes: u64,
     /// The bytes of the snapshots being received.
     pub incoming_snapshot_bytes: u64,
-    /// The total bytes that the node's state machines may reach by applying entries without a memory reservation.
+    /// How large the node's state machines may grow in total, when applying entries for which it reserved no memory.
     pub overcommit_bytes_max: u64,
 }
 
@@ -191,7 +191,7 @@ pub struct ReplicaView {
     /// The replica's term.
     pub term: Term,
     /// Whether the replica leads.
-    pub leads: bool,
+    pub is_leader: bool,
     /// The group's leader, if known.
     pub leader: Option<NodeId>,
     /// Whether the replica may count in quorums: it has forgotten no vote or acknowledgement.
@@ -204,7 +204,7 @@ pub struct ReplicaView {
     pub applied_index: Index,
     /// The last entry in the log.
     pub last_index: Index,
-    /// Entries in the log that are not applied; with several lanes, in any of their logs.
+    /// The number of log entries not applied yet. For a multi-leader group, this covers all its Raft logs.
     pub unapplied_entries: u64,
     /// The epoch of the shard map that the group has adopted.
     pub epoch: u64,
@@ -214,7 +214,8 @@ pub struct ReplicaView {
     pub leaving_slots: usize,
     /// The latest epoch whose membership change the group has completed.
     pub members_epoch: u64,
-    /// The incrementally maintained hash of keys, values and sessions at `applied_index`; 0 for a secondary lane.
+    /// The running hash of all keys, values and sessions at `applied_index`. 0 for a multi-leader group's extra Raft
+    /// log, which has no state machine.
     pub state_hash: u64,
 }
 

@@ -26,7 +26,8 @@ pub fn needed_replicas<'a>(
     let reaches_keys = owners.iter().filter_map(|&group| map.group(group)).any(|info| {
         2 * info.members.iter().filter(|&&node| is_up(node)).count() > info.members.len()
     });
-    // If no group with slots is reachable, count all replicas: on a spare node, only slotless ones reveal a partition.
+    // If no slot-owning group has a reachable majority, let all replicas decide readiness. A spare node hosts only
+    // groups without slots, so ignoring those would hide that it is partitioned.
     if !reaches_keys {
         return replicas;
     }

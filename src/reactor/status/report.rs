@@ -18,12 +18,11 @@ impl Replica {
                 RoleKind::Candidate => "candidate",
                 RoleKind::Leader => "leader",
             },
-            state_bytes: self.last_usage.state,
+            state_bytes: self.last_usage.state_bytes,
             kept_bytes: match evictable {
-                // Without eviction, report the whole state size: computing the data's part costs time for each
-                // migrating slot.
-                Evictable::None => self.last_usage.state,
-                _ => self.machine.data_size().unevictable(evictable),
+                // Nothing is evictable, so use the total size. The exact data size is slow to get while slots migrate.
+                Evictable::None => self.last_usage.state_bytes,
+                _ => self.machine.data_size().unevictable_bytes(evictable),
             },
             term: self.raft.term(),
             leader: self.raft.leader(),
@@ -42,26 +41,28 @@ impl Replica {
             expiring_keys: self.machine.expiring_key_count(),
             expiring_in_ms: self.machine.average_ttl().unwrap_or(0),
             sessions: self.machine.session_count() as u64,
-            recovering: self.slots.is_fenced_by_recovery() || self.shard_master.is_recovered(),
+            recovering: self.slots.awaits_slots_after_recovery()
+                || self.shard_master.is_recovered(),
             quarantined: self.is_quarantined(),
             stalled: self.is_memory_stalled(),
             heal_attempts: self.divergence.repair_backoff.attempts(),
             agreed_index: self.divergence.hashes.agreed_index(),
             difference: mismatch.map(HashMismatchStatus::from_mismatch),
             epoch: self.slots.epoch(),
-            version: self.machine.version().0,
+            version: self.machine.cluster_version().0,
             arriving: self.slots.arriving_slots().len(),
             leaving: self.slots.leaving_slots().len(),
-            state_hash: (with_hash && !self.lanes.is_stateless())
+            state_hash: (with_hash && !self.lanes.has_no_state_machine())
                 .then(|| format!("{:016x}", self.machine.recomputed_state_hash())),
         }
     }
 
     pub(crate) fn view(&self) -> ReplicaView {
+        let has_state = !self.lanes.has_no_state_machine();
         ReplicaView {
             group: self.group,
             term: self.raft.term(),
-            leads: self.is_leader(),
+            is_leader: self.is_leader(),
             leader: self.raft.leader(),
             is_intact: self.raft.doubt().is_none(),
             is_voter: self.raft.configuration().voters.contains(&self.raft.config().node),
@@ -73,7 +74,7 @@ impl Replica {
             members_epoch: self.slots.members_epoch(),
             arriving_slots: self.slots.arriving_slots().len(),
             leaving_slots: self.slots.leaving_slots().len(),
-            state_hash: if self.lanes.is_stateless() { 0 } else { self.machine.state_hash() },
+            state_hash: if has_state { self.machine.state_hash() } else { 0 },
         }
     }
 }

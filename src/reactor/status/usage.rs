@@ -26,7 +26,7 @@ pub struct CoreUsage {
     pub groups: Vec<(GroupId, Vec<SlotUsage>)>,
     /// The reads that were served here for groups that are led elsewhere.
     pub follower_reads: Vec<(GroupId, Slot, u32)>,
-    /// The hottest keys, truncated, each with its command count since the last usage report.
+    /// The most accessed keys (long names are cut short), each with its command count since the last usage report.
     pub hot_keys: Vec<KeyUsage>,
     /// The largest keys, cut to their first bytes, with their sizes.
     pub largest_keys: Vec<KeyUsage>,
@@ -40,7 +40,7 @@ pub struct SlotUsage {
     /// The bytes of the slot's keys and values.
     pub bytes: u64,
     /// Commands on the slot since the last usage report, estimated from a sample.
-    pub commands: u32,
+    pub command_count: u32,
 }
 
 /// A key that is among the hottest or the largest.
@@ -58,17 +58,18 @@ pub struct KeyUsage {
 
 /// The state that a core keeps between two usage measurements.
 #[derive(Debug, Default)]
-pub(crate) struct UsageTracker {
+pub(crate) struct KeyspaceUsageTracker {
     report_count: usize,
-    /// The largest keys found so far, untruncated. Each measurement continues the search.
+    /// The largest keys found so far, with their full names. Each usage measurement searches further.
     largest_keys: Vec<KeyUsage>,
     /// The sizes of each group's non-empty slots when last measured, for use while a long command suspends its state.
     cached_slot_sizes: VecMap<GroupId, Vec<(Slot, u64)>>,
-    /// The groups that a long command kept from being measured. Includes followers, which may lead by the next report.
+    /// The groups whose size could not be measured because a long-running command was in progress. Includes groups that
+    /// are only followed here, since this node may lead them by the next report.
     unmeasured_groups: Vec<GroupId>,
 }
 
-impl UsageTracker {
+impl KeyspaceUsageTracker {
     /// Measures the core's usage, and resets the command counters.
     pub(crate) fn measure(&mut self, host: &mut Host) -> CoreUsage {
         let answers = &mut host.core.outbox.executor;
@@ -90,9 +91,9 @@ impl UsageTracker {
         let mut follower_reads = Vec::new();
         for slot in Slot::all().filter(|&slot| writes.get(slot) > 0 || reads.get(slot) > 0) {
             let group = host.core.map.group_of(slot);
-            if leader_machine(host, slot).is_some() {
-                let commands = writes.get(slot).saturating_add(reads.get(slot));
-                used.entry(group).or_default().push(SlotUsage { slot, bytes: 0, commands });
+            if state_machine_if_leader(host, slot).is_some() {
+                let command_count = writes.get(slot).saturating_add(reads.get(slot));
+                used.entry(group).or_default().push(SlotUsage { slot, bytes: 0, command_count });
             } else if reads.get(slot) > 0 {
                 follower_reads.push((group, slot, reads.get(slot)));
             }
@@ -110,23 +111,19 @@ impl UsageTracker {
             key: it.key[..it.key.len().min(KEY_PREFIX_BYTES_MAX)].to_vec(),
             ..*it
         };
-        let written = writes.hot_keys().filter(|it| leader_machine(host, it.0).is_some());
-        let hottest = written.chain(reads.hot_keys()).map(|(slot, key, commands)| KeyUsage {
+        let written = writes.hot_keys().filter(|it| state_machine_if_leader(host, it.0).is_some());
+        let hottest = written.chain(reads.hot_keys()).map(|(slot, key, command_count)| KeyUsage {
             slot,
             database: None,
             key: key.to_vec(),
-            amount: commands.into(),
+            amount: command_count.into(),
         });
-        CoreUsage {
-            groups,
-            follower_reads,
-            hot_keys: hottest.collect(),
-            largest_keys: self.largest_keys.iter().map(shown).collect(),
-        }
+        let largest_keys = self.largest_keys.iter().map(shown).collect();
+        CoreUsage { groups, follower_reads, hot_keys: hottest.collect(), largest_keys }
     }
 
-    /// Measures the groups that were suspended at the last measurement, once they are between two long commands. A busy
-    /// group is suspended at nearly every regular measurement.
+    /// Measures the slot sizes of groups that the periodic measurement skipped because a long command was running. This
+    /// is done between two commands, as a busy group would otherwise be skipped nearly every time.
     pub(crate) fn measure_missed_groups(&mut self, host: &Host) {
         if self.unmeasured_groups.is_empty() {
             return;
@@ -142,11 +139,11 @@ impl UsageTracker {
 
     fn find_large_keys(&mut self, host: &Host, mut sizes: Vec<(Slot, u64)>) {
         if sizes.len() > LARGE_KEY_SEARCH_SLOTS {
-            sizes.select_nth_unstable_by_key(LARGE_KEY_SEARCH_SLOTS, |&(_, bytes)| Reverse(bytes));
+            sizes.select_nth_unstable_by_key(LARGE_KEY_SEARCH_SLOTS, |it| Reverse(it.1));
         }
         let slots = sizes.iter().take(LARGE_KEY_SEARCH_SLOTS).map(|it| it.0);
         self.largest_keys.retain_mut(|it| {
-            let machine = leader_machine(host, it.slot);
+            let machine = state_machine_if_leader(host, it.slot);
             if machine.is_some_and(Machine::is_suspended) {
                 return true;
             }
@@ -154,7 +151,8 @@ impl UsageTracker {
                 machine.and_then(|machine| machine.key_bytes(it.slot, it.database?, &it.key));
             bytes.inspect(|&bytes| it.amount = bytes).is_some()
         });
-        for (slot, machine) in slots.filter_map(|slot| Some((slot, leader_machine(host, slot)?))) {
+        for slot in slots {
+            let Some(machine) = state_machine_if_leader(host, slot) else { continue };
             let sample = machine.sample_keys(slot, self.report_count, KEYS_SAMPLED_PER_SLOT);
             for (database, key, amount) in sample {
                 let (found, database) = (&mut self.largest_keys, Some(database));
@@ -179,15 +177,15 @@ fn merge_usage(sizes: &[(Slot, u64)], used: Vec<SlotUsage>) -> Vec<SlotUsage> {
     let (mut slots, mut used) = (Vec::with_capacity(sizes.len()), used.into_iter().peekable());
     for &(slot, bytes) in sizes {
         slots.extend(std::iter::from_fn(|| used.next_if(|it| it.slot < slot)));
-        let commands = used.next_if(|it| it.slot == slot).map_or(0, |it| it.commands);
-        slots.push(SlotUsage { slot, bytes, commands });
+        let command_count = used.next_if(|it| it.slot == slot).map_or(0, |it| it.command_count);
+        slots.push(SlotUsage { slot, bytes, command_count });
     }
     slots.extend(used);
     slots
 }
 
 /// Returns the state machine of the group that owns `slot`, if this core leads that group.
-fn leader_machine(host: &Host, slot: Slot) -> Option<&Machine> {
+fn state_machine_if_leader(host: &Host, slot: Slot) -> Option<&Machine> {
     let replica = &host.replicas[host.index_of(host.core.map.group_of(slot))?];
     replica.is_leader().then_some(&replica.machine)
 }

@@ -31,24 +31,24 @@ use sunstar_wal::SegmentId;
 
 use crate::core::Core;
 use crate::host::Host;
-use crate::leadership::Handovers;
+use crate::leadership::LeaderTransferScheduler;
 use crate::planted::{PlantedBug, is_planted};
 
 /// Handles a segment that could not be created. If no spare is left, local leaders transfer leadership at once, so that
 /// clients wait for the successor instead of being refused.
-pub(crate) fn segment_failed(
+pub(crate) fn segment_creation_failed(
     host: &mut Host,
-    handovers: &mut Handovers,
+    handovers: &mut LeaderTransferScheduler,
     now: Time,
     segment: SegmentId,
 ) {
     let was_full = host.core.persistence.is_full();
-    host.core.persistence.segment_failed(segment, now);
+    host.core.persistence.segment_creation_failed(segment, now);
     if host.core.persistence.is_full() && !was_full {
         tracing::warn!(core = %host.core.config.core, "the disk is full: writes are refused");
         for i in 0..host.replicas.len() {
             if host.replicas[i].is_leader() {
-                host.touch(i);
+                host.schedule_replica(i);
                 host.replicas[i].transfer_to_next_voter(&host.core, now);
             }
         }
@@ -70,7 +70,7 @@ pub(crate) fn disk_health(core: &Core) -> Fitness {
         Fitness::Stalled
     } else if !core.persistence.is_full() {
         Fitness::Fit
-    } else if core.persistence.is_reserve_low() && !is_planted(PlantedBug::ReserveUsedUp) {
+    } else if core.persistence.is_disk_reserve_low() && !is_planted(PlantedBug::ReserveUsedUp) {
         Fitness::Exhausted
     } else {
         Fitness::Unfit

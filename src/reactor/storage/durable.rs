@@ -8,13 +8,13 @@ use crate::replica::Replica;
 use crate::state::storage::persistence::DeferredAction;
 
 /// Performs the actions that waited for batches which are now durable.
-pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<DeferredAction>) {
+pub(crate) fn run_actions_after_log_write(host: &mut Host, now: Time, ready: Vec<DeferredAction>) {
     for release in ready {
         match release {
             DeferredAction::ReportDurable(group, term, index) => {
                 let Some(i) = host.index_of(group) else { continue };
                 host.replicas[i].report_durable(now, term, index);
-                host.touch_if_needed(i);
+                host.schedule_replica_if_needed(i);
             }
             DeferredAction::SendMessage(group, message) if message.to == host.core.config.node => {
                 let Some(i) = host.index_of(group) else { continue };
@@ -27,22 +27,22 @@ pub(crate) fn run_durable_actions(host: &mut Host, now: Time, ready: Vec<Deferre
                 }
             }
             // The replica's removal from this node is now durable in the log, so its snapshots can be deleted.
-            DeferredAction::Retired(group) => host.core.snapshots.remove(&[group]),
+            DeferredAction::RemoveGroupSnapshots(group) => host.core.snapshots.remove(&[group]),
         }
     }
 }
 
 /// Drops the oldest applied entries from memory while they exceed the core's limit.
 pub(crate) fn evict_old_entries(host: &mut Host, now: Time) {
-    let bytes_max = host.core.config.entries_memory_max;
-    while let Some(oldest) = host.core.retention.cached_entries.span_to_evict(bytes_max) {
+    let bytes_max = host.core.config.entry_cache_bytes_max;
+    while let Some(oldest) = host.core.log_retention.cached_entries.range_to_evict(bytes_max) {
         if let Some(i) = host.index_of(oldest.group) {
             let stored_from = host.core.persistence.log().first_stored_index(oldest.group);
-            if !host.replicas[i].evict(now, oldest.upto, stored_from) {
+            if !host.replicas[i].evict_entries(now, oldest.last_index, stored_from) {
                 return;
             }
         }
-        host.core.retention.cached_entries.pop_oldest();
+        host.core.log_retention.cached_entries.pop_oldest();
     }
 }
 

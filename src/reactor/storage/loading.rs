@@ -5,56 +5,56 @@
 
 use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Index};
-use sunstar_wal::{EntryRecord, ReadSpan};
+use sunstar_wal::{EntryRecord, SegmentReadRange};
 
 use crate::convert;
 use crate::core::Core;
 use crate::host::Host;
 use crate::replica::Replica;
 
-/// A group loads unapplied entries up to `entries_memory_max` divided by this.
-const READ_AHEAD_DIVISOR: u64 = 8;
+/// A group loads unapplied entries up to `entry_cache_bytes_max` divided by this.
+const READ_AHEAD_MEMORY_DIVISOR: u64 = 8;
 
 /// The number of log reads into which a group's read-ahead is divided.
 const READS_AHEAD: usize = 4;
 
 /// Starts the next read of payloads left on disk, unless one is in flight or every group's read-ahead is full.
-pub(super) fn start_payload_read(host: &mut Host) -> Option<ReadSpan> {
+pub(super) fn start_payload_read(host: &mut Host) -> Option<SegmentReadRange> {
     let Host { core, replicas, .. } = host;
-    let retention = &mut core.retention;
-    if retention.unloaded_replicas.is_empty() || retention.is_reading_payloads {
+    let retention = &mut core.log_retention;
+    if retention.replicas_with_disk_payloads.is_empty() || retention.is_reading_entry_payloads {
         return None;
     }
-    retention.unloaded_replicas.retain(|&i| replicas[i].raft.unloaded().is_some());
-    let wanted =
-        core.retention.unloaded_replicas.iter().filter_map(|&i| replicas[i].next_to_load(core));
+    retention.replicas_with_disk_payloads.retain(|&i| replicas[i].raft.unloaded().is_some());
+    let unloaded = core.log_retention.replicas_with_disk_payloads.iter();
+    let wanted = unloaded.filter_map(|&i| replicas[i].next_entry_to_load(core));
     let (wanted, bytes_max): (Vec<_>, _) = (wanted.collect(), read_ahead_bytes(core) / READS_AHEAD);
     let span = core.persistence.log_mut().begin_multi_group_read(&wanted, bytes_max)?;
-    core.retention.is_reading_payloads = true;
+    core.log_retention.is_reading_entry_payloads = true;
     Some(span)
 }
 
 /// Passes the entries that were read back from disk to their groups' Raft instances.
 pub(super) fn deliver_loaded_entries(host: &mut Host, records: Vec<(GroupId, EntryRecord)>) {
-    host.core.retention.is_reading_payloads = false;
+    host.core.log_retention.is_reading_entry_payloads = false;
     let mut by_group = VecMap::<GroupId, Vec<_>>::new();
     for (group, record) in records {
         by_group.entry(group).or_default().extend(convert::record_to_entry(record));
     }
     for (group, entries) in by_group {
         let Some(i) = host.index_of(group) else { continue };
-        let replica = host.touch(i);
-        replica.raft.load(entries, &mut replica.output);
+        let replica = host.schedule_replica(i);
+        replica.raft.load(entries, &mut replica.raft_output);
     }
 }
 
 impl Replica {
     /// Returns the next entry to load from disk, if it is committed and within the read-ahead limit.
-    pub(super) fn next_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
+    pub(super) fn next_entry_to_load(&self, core: &Core) -> Option<(GroupId, Index)> {
         let (next, applied) = (*self.raft.unloaded()?.start(), self.raft.applied_index());
-        // Count the read-ahead from the last entry merged with the group's other logs, since later ones stay in memory.
-        // A quarantined replica merges nothing and needs its log to advance for repair, so it uses Raft's applied
-        // index.
+        // Loaded entries stay in memory until merged with the group's other logs, so count from the last merged one. A
+        // diverged (quarantined) replica merges nothing but must advance its log to be repaired, so count from Raft's
+        // applied index there.
         let merged = || self.lanes.last_merged_index(self.group, applied);
         let taken = if self.is_quarantined() { applied } else { merged() };
         let has_room = self.raft.bytes_loaded_after(taken.min(applied)) <= read_ahead_bytes(core);
@@ -63,5 +63,6 @@ impl Replica {
 }
 
 fn read_ahead_bytes(core: &Core) -> usize {
-    usize::try_from(core.config.entries_memory_max / READ_AHEAD_DIVISOR).unwrap_or(usize::MAX)
+    usize::try_from(core.config.entry_cache_bytes_max / READ_AHEAD_MEMORY_DIVISOR)
+        .unwrap_or(usize::MAX)
 }

@@ -32,72 +32,72 @@ const READ_BYTES_MAX: usize = 256 << 10;
 
 /// Begins the waiting reads of the log, a few at a time.
 pub(crate) fn read_old_entries(host: &mut Host, now: Time, effects: &mut Effects) {
-    if host.core.retention.load_error.is_some() {
-        effects.log_unreadable = host.core.retention.load_error.take();
+    if host.core.log_retention.load_error.is_some() {
+        effects.log_unreadable = host.core.log_retention.load_error.take();
     }
     if let Some(span) = start_payload_read(host) {
-        let read = host.core.retention.log_reads.start_read(ReadPurpose::UnloadedPayloads, span);
-        effects.log_reads.push(read);
+        let queue = &mut host.core.log_retention.log_read_queue;
+        effects.log_read_requests.push(queue.start_read(ReadPurpose::UnloadedPayloads, span));
     }
-    while host.core.retention.log_reads.in_flight.len() < READS_IN_FLIGHT_MAX
-        && let Some(wanted) = host.core.retention.log_reads.waiting.pop_front()
+    while host.core.log_retention.log_read_queue.in_flight.len() < READS_IN_FLIGHT_MAX
+        && let Some(wanted) = host.core.log_retention.log_read_queue.waiting.pop_front()
     {
         let span = match wanted {
-            ReadPurpose::Entries { group, from, .. } if is_snapshot_cheaper(host, group, from) => {
-                None
+            ReadPurpose::Entries { group, first_index, .. } => {
+                let skips_log = is_snapshot_cheaper(host, group, first_index);
+                let log = host.core.persistence.log_mut();
+                if skips_log { None } else { log.begin_read(group, first_index, READ_BYTES_MAX) }
             }
-            ReadPurpose::Entries { group, from, .. } => {
-                host.core.persistence.log_mut().begin_read(group, from, READ_BYTES_MAX)
-            }
-            ReadPurpose::SegmentRewrite(from) => {
-                host.core.persistence.log_mut().begin_rewrite_read(from, READ_BYTES_MAX)
+            ReadPurpose::SegmentRewrite(first_index) => {
+                host.core.persistence.log_mut().begin_rewrite_read(first_index, READ_BYTES_MAX)
             }
             ReadPurpose::UnloadedPayloads => unreachable!("loading begins its own reads"),
         };
         match (span, wanted) {
             (Some(span), _) => {
-                effects.log_reads.push(host.core.retention.log_reads.start_read(wanted, span));
+                let queue = &mut host.core.log_retention.log_read_queue;
+                effects.log_read_requests.push(queue.start_read(wanted, span));
             }
             // The entry is being rewritten to the head of the log, so retry the read after that write completes.
-            (None, _) if reads_unloaded_entries(host, wanted) => {
-                return host.core.retention.log_reads.enqueue(wanted);
+            (None, _) if is_read_of_unloaded_entries(host, wanted) => {
+                return host.core.log_retention.log_read_queue.enqueue(wanted);
             }
-            (None, ReadPurpose::Entries { group, from, to }) => {
-                deliver_entries(host, now, group, to, from, Vec::new());
+            (None, ReadPurpose::Entries { group, first_index, to }) => {
+                deliver_entries(host, now, group, to, first_index, Vec::new());
             }
             (None, _) => handle_rewrite_read(&mut host.core, None),
         }
     }
 }
 
-/// Whether a log read is for entries that are neither in memory nor applied, so that no snapshot can replace them.
-fn reads_unloaded_entries(host: &Host, wanted: ReadPurpose) -> bool {
-    let ReadPurpose::Entries { group, from, .. } = wanted else {
+/// Whether a log read is for unapplied entries that are only on disk. If it fails, no snapshot can replace them.
+fn is_read_of_unloaded_entries(host: &Host, wanted: ReadPurpose) -> bool {
+    let ReadPurpose::Entries { group, first_index, .. } = wanted else {
         return matches!(wanted, ReadPurpose::UnloadedPayloads);
     };
     let unloaded = host.index_of(group).and_then(|i| host.replicas[i].raft.unloaded());
-    unloaded.is_some_and(|it| it.contains(&from))
+    unloaded.is_some_and(|it| it.contains(&first_index))
 }
 
 /// Passes the entries of a finished log read to its requester.
 pub(crate) fn handle_log_read(host: &mut Host, now: Time, read: u64, bytes: &[u8]) {
-    let (wanted, span) = host.core.retention.log_reads.finish_read(read);
+    let (wanted, span) = host.core.log_retention.log_read_queue.finish_read(read);
     host.core.persistence.log_mut().end_read(&span);
     let found = span.decode(bytes);
     match wanted {
-        _ if found.is_err() && reads_unloaded_entries(host, wanted) => {
-            host.core.retention.load_error = found.err();
+        _ if found.is_err() && is_read_of_unloaded_entries(host, wanted) => {
+            host.core.log_retention.load_error = found.err();
         }
         ReadPurpose::UnloadedPayloads => deliver_loaded_entries(host, found.unwrap_or_default()),
         ReadPurpose::SegmentRewrite(_) => handle_rewrite_read(&mut host.core, Some((&span, found))),
-        ReadPurpose::Entries { group, from, to } => {
+        ReadPurpose::Entries { group, first_index, to } => {
             let records = found.unwrap_or_else(|error| {
                 tracing::warn!(%group, follower = %to, %error, "entries read back are damaged");
                 Vec::new()
             });
             let records = records.into_iter().map(|(_, record)| record);
             let entries = records.map_while(convert::record_to_entry).collect();
-            deliver_entries(host, now, group, to, from, entries);
+            deliver_entries(host, now, group, to, first_index, entries);
         }
     }
 }

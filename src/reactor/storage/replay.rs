@@ -1,34 +1,37 @@
-//! A state gets a snapshot once its log would take long to replay, however few bytes that has.
+//! Takes a snapshot when a group's log would be slow to replay, even if the log is small.
 //!
-//! A script of a hundred bytes can work for a second. Time is estimated by metered instructions, and an instruction
-//! takes about as long as a byte of a snapshot takes to load.
+//! A script of a hundred bytes can run for a second. So replay time is estimated from the instructions counted while
+//! applying: one instruction takes about as long as loading one byte of a snapshot.
 
 use crate::effects::Effects;
 use crate::host::Host;
 
-/// The replay budget, in metered instructions per byte of allowed log size. It totals a few seconds by default.
-const INSTRUCTIONS_PER_LOG_BYTE: u64 = 4;
+/// Limits log replay at a restart, to a few seconds by default: a snapshot is taken once the logged commands cost more
+/// instructions than this times the log's size limit in bytes.
+const REPLAY_BUDGET_PER_LOG_BYTE: u64 = 4;
 
-/// A snapshot is taken only if it saves replaying this many instructions per byte of state. This keeps snapshots a
-/// small part of the work.
-const INSTRUCTIONS_PER_STATE_BYTE: u64 = 2;
+/// The estimated cost of a snapshot, in instructions per byte of state. One is taken only if replaying the log would
+/// cost more, which keeps snapshots a small part of the work.
+const REPLAY_COST_PER_STATE_BYTE: u64 = 2;
 
-/// How many times the total replay cost is checked while it grows to its limit.
-const COST_CHECKS_PER_LIMIT: u64 = 16;
+/// The cost of replaying the log is checked each time it has grown by its limit divided by this.
+const REPLAY_COST_CHECK_COUNT: u64 = 16;
 
-/// Begins the snapshot that shortens a long replay most, if there is one.
+/// If replaying the log after a restart would take long, snapshots the group for which that saves the most time.
 pub(super) fn snapshot_for_replay(host: &mut Host, effects: &mut Effects) {
-    let work_max = host.core.config.base_log_bytes().saturating_mul(INSTRUCTIONS_PER_LOG_BYTE);
-    if host.core.retention.instructions_since_check < work_max / COST_CHECKS_PER_LIMIT {
+    let work_max =
+        host.core.config.always_allowed_log_bytes().saturating_mul(REPLAY_BUDGET_PER_LOG_BYTE);
+    if host.core.log_retention.instructions_since_check < work_max / REPLAY_COST_CHECK_COUNT {
         return;
     }
-    let is_long =
-        host.replicas.iter().map(|it| it.durable.replay_instructions).sum::<u64>() > work_max;
+    let work = host.replicas.iter().map(|it| it.durable.instructions_since_snapshot);
+    let is_long = work.sum::<u64>() > work_max;
     let gain = |i: usize| {
         let replica = &host.replicas[i];
-        let is_behind = replica.durable.snapshot_index < replica.applied_in_lane(replica.group);
-        let cost = INSTRUCTIONS_PER_STATE_BYTE * replica.machine.bytes();
-        let gain = replica.durable.replay_instructions.checked_sub(cost)?;
+        let is_behind =
+            replica.durable.snapshot_index < replica.applied_index_of_lane(replica.group);
+        let cost = REPLAY_COST_PER_STATE_BYTE * replica.machine.bytes();
+        let gain = replica.durable.instructions_since_snapshot.checked_sub(cost)?;
         (is_long && is_behind && host.may_snapshot(i)).then_some((gain, i))
     };
     match (0..host.replicas.len()).filter_map(gain).max() {
@@ -37,5 +40,5 @@ pub(super) fn snapshot_for_replay(host: &mut Host, effects: &mut Effects) {
         Some((_, i)) => host.core.start_compaction(&mut host.replicas[i], effects),
         None => {}
     }
-    host.core.retention.instructions_since_check = 0;
+    host.core.log_retention.instructions_since_check = 0;
 }

@@ -20,18 +20,20 @@
 //! entry that replaced it.
 
 use sunstar_base::{GroupId, Time};
-use sunstar_wal::{BatchNumber, EntryRecord, LogError, PinningGroup, ReadSpan, SegmentId};
+use sunstar_wal::{
+    BatchNumber, EntryRecord, GroupPinningOldestSegment, LogError, SegmentId, SegmentReadRange,
+};
 
 use super::lagging_followers::update_lagging_followers;
 use super::replay::snapshot_for_replay;
 use super::size_limit::{is_log_too_long, segment_budget};
-use super::skipped::snapshot_skipped_commands;
+use super::skipped::snapshot_after_command_skip;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::host::Host;
 use crate::memory::shrinking::snapshot_shrunk_state;
 use crate::merging::lane_sender::{may_skip_log_to, request_state_snapshot};
-use crate::merging::turn::snapshot_for_lanes;
+use crate::merging::turn::snapshot_to_compact_lanes;
 use crate::state::snapshots::throttle::SnapshotThrottle;
 use crate::state::storage::SegmentRewrite;
 use crate::state::storage::old_entries::ReadPurpose;
@@ -39,21 +41,21 @@ use crate::state::storage::old_entries::ReadPurpose;
 /// A segment is freed by copying its entries only if at most 1/N of it is live, which bounds the overhead.
 const REWRITE_THRESHOLD_DIVISOR: u64 = 8;
 
-/// The divisor N: a snapshot's fixed cost (creating, renaming and flushing files) counts as copying 1/N of a segment.
-const SNAPSHOT_COST_DIVISOR: u64 = 64;
+/// A snapshot's file operations (create, rename, flush) are assumed to cost as much as copying 1/N of a segment.
+const SNAPSHOT_FIXED_COST_DIVISOR: u64 = 64;
 
 /// Frees log space: continues or starts a snapshot, and frees the oldest segment if the log has too many.
 pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
-    if host.core.retention.has_new_laggard {
+    if host.core.log_retention.has_new_laggard {
         update_lagging_followers(host);
     }
-    continue_snapshot(host, now, effects);
+    continue_snapshot_write(host, now, effects);
     if host.core.snapshots.can_start_write(now) {
         write_next_received_snapshot(host, now, effects);
     }
-    snapshot_skipped_commands(host, now, effects);
+    snapshot_after_command_skip(host, now, effects);
     if host.core.snapshots.can_start_write(now) {
-        snapshot_for_lanes(host, effects);
+        snapshot_to_compact_lanes(host, effects);
     }
     if host.core.snapshots.can_start_write(now) {
         snapshot_shrunk_state(host, effects);
@@ -64,24 +66,24 @@ pub(crate) fn free_segments(host: &mut Host, now: Time, effects: &mut Effects) {
     let can_make = host.core.snapshots.can_start_write(now);
     let log = host.core.persistence.log();
     let enough = !is_log_too_long(&host.core);
-    if host.core.retention.segment_rewrite.is_some() {
-        continue_rewriting(host);
+    if host.core.log_retention.segment_rewrite.is_some() {
+        continue_segment_rewrite(host);
     } else if let Some(oldest) = log.oldest_segment()
         && can_make
-        && !(enough || log.has_staged_copies())
+        && !(enough || log.has_staged_entry_copies())
     {
         free_segment(host, now, oldest, effects);
     }
 }
 
-fn continue_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
+fn continue_snapshot_write(host: &mut Host, now: Time, effects: &mut Effects) {
     let core = &mut host.core;
-    // Write the snapshot at full speed if log space or memory runs short, which would block writes. Also do so if a
-    // state that has shrunk awaits its own snapshot, because this snapshot may retain its deleted keys.
+    // Write the snapshot at full speed if log space or memory runs short, which would block writes. Also hurry if a
+    // group that deleted much data is waiting to be snapshotted, as this snapshot may keep that data in memory.
     let is_urgent = core.snapshots.is_chunk_due
         && (segment_budget(core) == 0
-            || core.has_image_pressure()
-            || !core.memory.shrunk_groups.is_empty());
+            || core.is_cow_memory_high()
+            || !core.memory.shrunk_groups_to_snapshot.is_empty());
     let (_, logged, _) = core.persistence.write_stats();
     if !core.snapshots.throttle_next_chunk(now, logged, is_urgent) {
         core.snapshots.write_due_chunk(effects);
@@ -94,90 +96,91 @@ fn free_segment(host: &mut Host, now: Time, segment: SegmentId, effects: &mut Ef
     if holders.is_empty() {
         return;
     }
-    let bytes: u64 = holders.iter().map(|holder| holder.entry_bytes as u64).sum();
+    let bytes: u64 = holders.iter().map(|holder| holder.bytes_to_rewrite as u64).sum();
     let little = bytes <= host.core.config.segment_bytes / REWRITE_THRESHOLD_DIVISOR
-        && !host.core.persistence.is_reserve_low();
-    let readable = host.core.retention.unreadable_segment != Some(segment);
+        && !host.core.persistence.is_disk_reserve_low();
+    let readable = host.core.log_retention.unreadable_segment != Some(segment);
     let heaviest = holders.iter().filter_map(|holder| freeable_bytes(host, holder)).max();
     let is_better_covered = |(bytes, i): (usize, usize)| bytes as u64 > snapshot_cost(host, i);
     if little && readable && !heaviest.is_some_and(is_better_covered) {
-        begin_rewriting(host, segment);
+        begin_segment_rewrite(host, segment);
     } else if holders.iter().any(|holder| must_wait_for_replay(host, holder.group)) {
-        // Wait: a snapshot during a replay would free only part of the log, and retain every value that the rest
-        // overwrites.
+        // Wait until the log is replayed. A snapshot now would free only part of the log, and would keep in memory the
+        // old copy of every value that the remaining entries overwrite.
     } else if let Some((_, i)) = heaviest {
-        // A suspended replica gets its snapshot as soon as its long-running command ends.
+        // No snapshot can start in the middle of a long-running command. It starts as soon as the command ends.
         if !host.replicas[i].machine.is_suspended() {
             host.core.start_compaction(&mut host.replicas[i], effects);
             let (_, logged_bytes, _) = host.core.persistence.write_stats();
             host.core.snapshots.set_throttle(SnapshotThrottle { started_at: now, logged_bytes });
         }
-    } else if holders.iter().any(|holder| awaits_state_snapshot(host, now, holder.group)) {
-        // The segment has entries of a secondary lane, which only a snapshot of its group's state machine frees, so wait.
+    } else if holders.iter().any(|holder| compaction_awaits_snapshot(host, now, holder.group)) {
+        // Wait: the segment holds entries of a multi-leader group's extra log, which only that group's snapshot can free.
     } else if readable {
-        begin_rewriting(host, segment);
+        begin_segment_rewrite(host, segment);
     }
 }
 
 /// Whether a group is still replaying entries from disk, and log compaction should wait for the replay.
 fn must_wait_for_replay(host: &Host, group: GroupId) -> bool {
     host.index_of(group).is_some_and(|i| {
-        let (replica, retention) = (&host.replicas[i], &host.core.retention);
-        let is_replaying = retention.is_reading_payloads
+        let (replica, retention) = (&host.replicas[i], &host.core.log_retention);
+        let is_replaying = retention.is_reading_entry_payloads
             || replica.has_more_to_apply()
-            || replica.next_to_load(&host.core).is_some();
+            || replica.next_entry_to_load(&host.core).is_some();
         replica.raft.unloaded().is_some() && (is_replaying || retention.has_disk_space)
     })
 }
 
-fn begin_rewriting(host: &mut Host, segment: SegmentId) {
-    let (next_batch, entries) = (BatchNumber::default(), Vec::new());
-    host.core.retention.segment_rewrite =
-        Some(SegmentRewrite { segment, next_batch, is_reading: false, entries });
-    continue_rewriting(host);
+fn begin_segment_rewrite(host: &mut Host, segment: SegmentId) {
+    let (next_log_batch_to_read, entries) = (BatchNumber::default(), Vec::new());
+    host.core.log_retention.segment_rewrite =
+        Some(SegmentRewrite { segment, next_log_batch_to_read, is_reading: false, entries });
+    continue_segment_rewrite(host);
 }
 
-/// The bytes of the oldest segment that a snapshot of `holder` would free, and the replica's
-/// position; `None` if it can take no useful snapshot.
-fn freeable_bytes(host: &Host, holder: &PinningGroup) -> Option<(usize, usize)> {
+/// Returns how many bytes of the oldest log segment a snapshot of `holder` would free, and the replica's index in
+/// `host`. Returns `None` if it can take no useful snapshot.
+fn freeable_bytes(host: &Host, holder: &GroupPinningOldestSegment) -> Option<(usize, usize)> {
     let i = host.index_of(holder.group)?;
     let replica = &host.replicas[i];
-    let frees = if replica.lanes.is_stateless() {
+    let frees = if replica.lanes.has_no_state_machine() {
         replica.compact_limit().is_some()
     } else {
-        replica.durable.snapshot_index < replica.applied_in_lane(holder.group)
+        replica.durable.snapshot_index < replica.applied_index_of_lane(holder.group)
             && host.may_snapshot(i)
     };
-    frees.then_some((holder.entry_bytes, i))
+    frees.then_some((holder.bytes_to_rewrite, i))
 }
 
-/// The cost of a snapshot of a replica's state, as bytes of entries written again.
+/// Estimates the cost of snapshotting a replica, in bytes, for comparison with rewriting its log entries instead.
 fn snapshot_cost(host: &Host, i: usize) -> u64 {
-    host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_COST_DIVISOR
+    host.replicas[i].machine.bytes() + host.core.config.segment_bytes / SNAPSHOT_FIXED_COST_DIVISOR
 }
 
-/// Whether compacting a secondary lane's log must wait for a snapshot of its group's state machine.
-fn awaits_state_snapshot(host: &mut Host, now: Time, group: GroupId) -> bool {
+/// Whether an additional Raft log of a multi-leader group cannot be compacted until the group takes a snapshot.
+fn compaction_awaits_snapshot(host: &mut Host, now: Time, group: GroupId) -> bool {
     host.index_of(group).is_some_and(|i| request_state_snapshot(host, now, i))
 }
 
-/// Copies the entries already read from the segment being freed to the log's head, or reads its next range.
-fn continue_rewriting(host: &mut Host) {
+/// Continues freeing the oldest segment: appends the entries read from it to the log again, or reads more of them.
+fn continue_segment_rewrite(host: &mut Host) {
     // Stop copying when the log's reserve is low, because the rest of it is kept for terms and votes.
-    let low = host.core.persistence.is_reserve_low();
+    let low = host.core.persistence.is_disk_reserve_low();
     let log = host.core.persistence.log();
-    let (oldest, busy) = (log.oldest_segment(), log.has_staged_copies());
-    let Some(rewrite) = &mut host.core.retention.segment_rewrite else { return };
+    let (oldest, busy) = (log.oldest_segment(), log.has_staged_entry_copies());
+    let Some(rewrite) = &mut host.core.log_retention.segment_rewrite else { return };
     let found = std::mem::take(&mut rewrite.entries);
     if low || oldest != Some(rewrite.segment) {
-        host.core.retention.segment_rewrite = None;
+        host.core.log_retention.segment_rewrite = None;
     } else if !found.is_empty() {
         for (group, record) in found {
             copy_entry(host, group, record);
         }
     } else if !rewrite.is_reading && !busy {
         rewrite.is_reading = true;
-        host.core.retention.log_reads.enqueue(ReadPurpose::SegmentRewrite(rewrite.next_batch));
+        let read = ReadPurpose::SegmentRewrite(rewrite.next_log_batch_to_read);
+        host.core.log_retention.log_read_queue.enqueue(read);
     }
 }
 
@@ -193,31 +196,31 @@ fn copy_entry(host: &mut Host, group: GroupId, record: EntryRecord) {
 /// An unreadable segment must be freed by snapshots.
 pub(super) fn handle_rewrite_read(
     core: &mut Core,
-    read: Option<(&ReadSpan, Result<GroupEntries, LogError>)>,
+    read: Option<(&SegmentReadRange, Result<GroupEntries, LogError>)>,
 ) {
-    let Some(rewrite) = &mut core.retention.segment_rewrite else { return };
+    let Some(rewrite) = &mut core.log_retention.segment_rewrite else { return };
     rewrite.is_reading = false;
     match read {
         Some((span, Ok(found))) if span.segment == rewrite.segment => {
-            rewrite.next_batch = span.last_batch().next();
+            rewrite.next_log_batch_to_read = span.last_batch().next();
             rewrite.entries = found;
         }
         Some((span, Err(error))) => {
             let segment = span.segment;
             tracing::warn!(%segment, %error, "a segment cannot be written again: it is damaged");
-            core.retention.unreadable_segment = Some(segment);
-            core.retention.segment_rewrite = None;
+            core.log_retention.unreadable_segment = Some(segment);
+            core.log_retention.segment_rewrite = None;
         }
-        _ => core.retention.segment_rewrite = None,
+        _ => core.log_retention.segment_rewrite = None,
     }
 }
 
-/// Begins to write the received state that has waited longest and is still wanted. An unwanted one
-/// must not be written: its file would replace a later snapshot, from which the log goes on.
+/// Starts writing to disk the oldest received snapshot that its replica still needs. An outdated one must be skipped:
+/// its file would overwrite a newer snapshot, which the log depends on.
 fn write_next_received_snapshot(host: &mut Host, now: Time, effects: &mut Effects) {
     while let Some((group, meta, install)) = host.core.snapshots.pending_installs.pop_front() {
         let Some(i) = host.index_of(group) else {
-            host.core.garbage.add_machine(install.machine);
+            host.core.states_to_free.add_machine(install.machine);
             continue;
         };
         let replica = &host.replicas[i];

@@ -9,15 +9,15 @@
 use super::lagging_followers::update_lagging_followers;
 use crate::core::Core;
 use crate::host::Host;
-use crate::state::snapshots::throttle::BYTES_PER_LOGGED_BYTE;
+use crate::state::snapshots::throttle::SNAPSHOT_BYTES_PER_LOG_BYTE;
 
 /// Decides from the volume's `free_bytes` how long the log may grow, and removes the spare segments beyond that.
 pub(crate) fn record_free_space(host: &mut Host, free_bytes: u64) {
     let core = &mut host.core;
     // Leave disk space for all cores to write a snapshot at once while their logs keep growing.
-    let logs = core.config.base_log_bytes().saturating_mul(core.config.smp.into());
+    let logs = core.config.always_allowed_log_bytes().saturating_mul(core.config.core_count.into());
     let needed = size_with_log_growth(core.node_usage()).saturating_add(logs);
-    core.retention.has_disk_space = free_bytes > needed;
+    core.log_retention.has_disk_space = free_bytes > needed;
     update_lagging_followers(host);
     let files_max = size_with_log_growth(segments_max(&host.core));
     host.core.persistence.remove_spare_segments(files_max);
@@ -31,16 +31,20 @@ pub(super) fn is_log_too_long(core: &Core) -> bool {
     segments as u64 > segments_max(core)
 }
 
-/// Returns how many log segments the state's size justifies; 0 if the disk lacks space for a long log.
+/// Returns how many segments make the log as large as this core's data; 0 if the disk lacks space for a long log.
 pub(super) const fn segment_budget(core: &Core) -> u64 {
-    if core.retention.has_disk_space { core.usage.state / core.config.segment_bytes } else { 0 }
+    if core.log_retention.has_disk_space {
+        core.usage.state_bytes / core.config.segment_bytes
+    } else {
+        0
+    }
 }
 
 fn segments_max(core: &Core) -> u64 {
     segment_budget(core).max(core.config.live_segments_max as u64)
 }
 
-/// Returns a state's `size` plus the log growth during a rate-limited snapshot of it.
+/// Returns `size` plus the bytes that the log grows by while a throttled snapshot of that size is written.
 const fn size_with_log_growth(size: u64) -> u64 {
-    size.saturating_add(size / BYTES_PER_LOGGED_BYTE)
+    size.saturating_add(size / SNAPSHOT_BYTES_PER_LOG_BYTE)
 }

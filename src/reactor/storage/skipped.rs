@@ -1,28 +1,34 @@
-//! Followers get a snapshot in place of an entry with a skipped command (`state::skipping`).
+//! Sends followers a snapshot instead of an entry whose command is in `--skip-commands` (`state::skipping`).
 //!
-//! Otherwise a new member would meet that entry, perhaps months later and without the setting. It would
-//! abort, or with a mended program execute what its client was told had failed.
+//! Otherwise a new member might apply that entry months later, without the setting. It would crash on the command or,
+//! once the bug is fixed, execute a command whose client was told that it had failed.
 
 use sunstar_base::Time;
 
 use crate::effects::Effects;
 use crate::host::Host;
-use crate::state::skipping::CommandId;
+use crate::state::skipping::LoggedCommandId;
 
-/// Snapshots each state machine that is past a command from `--skip-commands`. Once the snapshot is durable, followers
-/// get it instead of that command's entry.
-pub(super) fn snapshot_skipped_commands(host: &mut Host, now: Time, effects: &mut Effects) {
-    if host.core.outbox.executor.skips.awaiting_snapshot.is_empty() {
+/// Snapshots each state machine that has skipped a command listed in `--skip-commands`. Once the snapshot is durable,
+/// followers get it instead of the log entry with that command.
+pub(super) fn snapshot_after_command_skip(host: &mut Host, now: Time, effects: &mut Effects) {
+    if host.core.outbox.executor.skipped_commands.not_yet_in_snapshot.is_empty() {
         return;
     }
-    let mut uncovered = std::mem::take(&mut host.core.outbox.executor.skips.awaiting_snapshot);
-    uncovered.retain(|&id| !maybe_withhold_entry(host, now, id, effects));
-    host.core.outbox.executor.skips.awaiting_snapshot = uncovered;
+    let mut uncovered =
+        std::mem::take(&mut host.core.outbox.executor.skipped_commands.not_yet_in_snapshot);
+    uncovered.retain(|&id| !withhold_skipped_entry(host, now, id, effects));
+    host.core.outbox.executor.skipped_commands.not_yet_in_snapshot = uncovered;
 }
 
-/// Withholds the entry of the skipped command `id` from followers if a snapshot covers it, and otherwise starts that
-/// snapshot. Returns whether the entry is withheld.
-fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut Effects) -> bool {
+/// Makes followers get a snapshot instead of the log entry with the skipped command `id`, and returns true. If no
+/// snapshot covers that entry yet, tries to start one and returns false.
+fn withhold_skipped_entry(
+    host: &mut Host,
+    now: Time,
+    id: LoggedCommandId,
+    effects: &mut Effects,
+) -> bool {
     let (group, index) = (id.entry.group, id.entry.index);
     let Some(i) = host.index_of(group) else { return false };
     let replica = &host.replicas[i];
@@ -34,11 +40,12 @@ fn maybe_withhold_entry(host: &mut Host, now: Time, id: CommandId, effects: &mut
         }
         return false;
     }
-    // In a multi-leader group, `index` counts the entries of all its logs, so it may be past the end of this log.
+    // Cap `index`: in a multi-leader group it counts the entries of all logs, so it may exceed this log's end.
     let durable = &mut host.replicas[i].durable;
-    durable.unsendable_upto = durable.unsendable_upto.max(index.min(snapshot_index));
+    durable.last_unsendable_log_index =
+        durable.last_unsendable_log_index.max(index.min(snapshot_index));
     let stored_from = host.core.persistence.log().first_stored_index(group);
-    let is_gone = host.replicas[i].evict(now, snapshot_index, stored_from);
+    let is_gone = host.replicas[i].evict_entries(now, snapshot_index, stored_from);
     if is_gone {
         tracing::info!(%group, %id, "a snapshot covers the command: new replicas will not meet it");
     }

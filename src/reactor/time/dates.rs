@@ -17,58 +17,58 @@ use crate::host::Host;
 
 /// The error in a group's calendar time above which a correction is logged. Clocks that NTP sets are never this far
 /// apart, and messages seldom take this long.
-const DATE_ERROR_MAX: Micros = Micros::from_millis(50);
+const WALL_CLOCK_ERROR_MAX: Micros = Micros::from_millis(50);
 
 /// The delay before rechecking groups' wall-clock offsets after a correction, or while a member's clock is unknown.
-const RECHECK_DELAY: Micros = Micros::from_millis(500);
+const CLOCK_OFFSET_RECHECK_DELAY: Micros = Micros::from_millis(500);
 
 impl ClockTimers {
-    /// Schedules a check of the group's wall-clock offset when a replica becomes leader or upgrades to a version that
-    /// has one. Also does so after a correction is applied, since clocks may have changed while it was in flight.
-    pub(crate) fn schedule_date_check(&mut self, host: &mut Host, now: Time, i: usize) {
+    /// Schedules a check of the offset between the group's entry timestamps and wall-clock time. It is due when a
+    /// replica becomes leader, upgrades to a version with such an offset, or applies a correction: clocks may have
+    /// changed while that was in flight.
+    pub(crate) fn schedule_wall_clock_check(&mut self, host: &mut Host, now: Time, i: usize) {
         let replica = &mut host.replicas[i];
         if replica.is_leader() && replica.machine.rules().has_dates() {
             let leads = Some((replica.raft.term(), replica.machine.wall_clock_offset()));
-            if std::mem::replace(&mut replica.time.last_date_check, leads) != leads {
-                self.date_check_at = Some(now);
+            if std::mem::replace(&mut replica.clock_state.last_wall_clock_check, leads) != leads {
+                self.next_wall_clock_check_at = Some(now);
             }
         }
     }
 
-    /// Corrects the wall-clock offset of each group led here against its members' clocks, if any clock has changed.
-    pub(crate) fn correct_dates(&mut self, host: &mut Host, now: Time) {
-        if self.date_check_at.take_if(|at| *at <= now).is_none() {
+    /// If a clock has changed, realigns the calendar time of each group led here with its members' wall clocks.
+    pub(crate) fn correct_wall_clock_offsets(&mut self, host: &mut Host, now: Time) {
+        if self.next_wall_clock_check_at.take_if(|at| *at <= now).is_none() {
             return;
         }
         for i in 0..host.replicas.len() {
             let replica = &host.replicas[i];
             let has_dates = replica.machine.rules().has_dates();
             let leads = replica.is_trusted_leader() && replica.is_hosted();
-            if !has_dates || !leads || replica.lanes.is_stateless() {
+            if !has_dates || !leads || replica.lanes.has_no_state_machine() {
                 continue;
             }
             let log_time = host.log_time(i, now);
             let replica = &host.replicas[i];
             let current = replica.machine.wall_clock_offset();
-            let Some(ahead) =
-                date_offset(&host.core, replica.raft.configuration(), log_time, current, now)
-            else {
-                self.date_check_at = Some(now + RECHECK_DELAY);
+            let members = replica.raft.configuration();
+            let Some(ahead) = wall_clock_offset(&host.core, members, log_time, current, now) else {
+                self.next_wall_clock_check_at = Some(now + CLOCK_OFFSET_RECHECK_DELAY);
                 continue;
             };
-            if ahead.abs_diff(current) > DATE_ERROR_MAX.0 {
+            if ahead.abs_diff(current) > WALL_CLOCK_ERROR_MAX.0 {
                 tracing::info!(group = %replica.group, ahead_us = ahead, "the date is set anew");
                 // Ignore a failed proposal, because the next check retries it.
-                self.date_check_at = Some(now + RECHECK_DELAY);
+                self.next_wall_clock_check_at = Some(now + CLOCK_OFFSET_RECHECK_DELAY);
                 let _ = host.propose_control(now, i, &Order::SetDate { offset_micros: ahead });
             }
         }
     }
 }
 
-/// Returns the offset from the clock for entry timestamps to the voters' wall clocks, keeping the current offset
-/// `current` if their clocks allow it. `None` while a voter that is up has not reported its clock.
-fn date_offset(
+/// Returns how far the voters' median wall clock is ahead of `log_time`. With two middle clocks, the offset between
+/// them that is nearest to `current`. `None` while a voter that is up has not reported its clock.
+fn wall_clock_offset(
     core: &Core,
     members: &Configuration,
     log_time: WallTime,

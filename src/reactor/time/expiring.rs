@@ -24,7 +24,7 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::replica::Replica;
 use crate::state::time::{ClientPause, Expirer};
 
-/// The shortest pause between two entries that expire keys for which no read waits.
+/// The minimum interval between the empty log entries that expire keys, unless a read is waiting for the expiry.
 const EXPIRY_INTERVAL: Micros = Micros::from_millis(100);
 
 /// The delay before the leader retries an expiry entry that it could not propose.
@@ -33,9 +33,9 @@ const EXPIRY_RETRY_DELAY: Micros = Micros::from_millis(20);
 /// Stops this core's groups from removing keys by themselves until the client pause ends at `until`.
 pub(crate) fn pause_key_removal(host: &mut Host, now: Time, until: Time) {
     for replica in &mut host.replicas {
-        let data_bytes =
-            replica.time.eviction_floor(now).unwrap_or_else(|| replica.machine.data_size().bytes);
-        replica.time.client_pause = ClientPause { until, data_bytes };
+        let ongoing = replica.clock_state.unevictable_bytes_in_pause(now);
+        let data_bytes_at_start = ongoing.unwrap_or_else(|| replica.machine.data_size().bytes);
+        replica.clock_state.client_pause = ClientPause { until, data_bytes_at_start };
     }
 }
 
@@ -46,25 +46,25 @@ impl ClockTimers {
             replica.machine.expire_by_own_clock(host.core.config.clock(now));
         }
         let wanted = replica.next_expiry(&host.core, now);
-        let before = replica.time.expirer.next_at;
+        let before = replica.clock_state.expirer.next_proposal_at;
         if before == wanted {
             return;
         }
-        replica.time.expirer.next_at = wanted;
+        replica.clock_state.expirer.next_proposal_at = wanted;
         if let Some(at) = before {
-            self.expiries.remove(at, i);
+            self.key_expiry_timers.remove(at, i);
         }
         if let Some(at) = wanted {
-            self.expiries.insert(at, i);
+            self.key_expiry_timers.insert(at, i);
         }
     }
 
     /// Proposes an entry to advance log time in each group with an expired key. `is_paused`: a backup has paused writes.
     pub(crate) fn propose_key_expiry(&mut self, host: &mut Host, now: Time, is_paused: bool) {
-        while let Some(i) = self.expiries.pop_expired(now) {
-            host.replicas[i].time.expirer.next_at = None;
+        while let Some(i) = self.key_expiry_timers.pop_expired(now) {
+            host.replicas[i].clock_state.expirer.next_proposal_at = None;
             host.replicas[i].propose_time_advance(&host.core, now, is_paused);
-            host.touch(i);
+            host.schedule_replica(i);
         }
     }
 }
@@ -73,37 +73,41 @@ impl Replica {
     /// Returns when the leader proposes its next expiry entry: at the first key's expiry, subject to the rate limit.
     fn next_expiry(&mut self, core: &Core, now: Time) -> Option<Time> {
         if !self.is_trusted_leader() || !self.slots.has_adopted_map() {
-            (self.time.expirer.proposed_index, self.time.expirer.has_waiting_read) =
-                (Index::ZERO, false);
+            self.clock_state.expirer.last_expiry_entry_index = Index::ZERO;
+            self.clock_state.expirer.has_read_awaiting_expiry = false;
             return None;
         }
-        if self.time.expirer.proposed_index > self.last_applied_in_log().0 {
+        if self.clock_state.expirer.last_expiry_entry_index > self.last_applied_in_log().0 {
             return None;
         }
         let due = WallTime(self.machine.next_expiry()?.saturating_mul(1_000));
         self.log_time(core, now);
-        let at = self.time.log_clock.when(due);
-        let Expirer { proposed_at, failed_at, has_waiting_read, .. } = self.time.expirer;
+        let at = self.clock_state.log_clock.when(due);
+        let Expirer { proposed_at, proposal_failed_at, has_read_awaiting_expiry, .. } =
+            self.clock_state.expirer;
         let is_left = due <= self.machine.clock()
             && !self.defers_key_expiry(now)
             && !is_planted(PlantedBug::DueKeysPileUp);
-        let paused_until =
-            proposed_at.filter(|_| !has_waiting_read && !is_left).map(|at| at + EXPIRY_INTERVAL);
+        let paused_until = proposed_at
+            .filter(|_| !has_read_awaiting_expiry && !is_left)
+            .map(|at| at + EXPIRY_INTERVAL);
         let at = at.max(paused_until.unwrap_or_default());
-        Some(at.max(failed_at.map(|at| at + EXPIRY_RETRY_DELAY).unwrap_or_default()))
+        Some(at.max(proposal_failed_at.map(|at| at + EXPIRY_RETRY_DELAY).unwrap_or_default()))
     }
 
     fn defers_key_expiry(&self, now: Time) -> bool {
-        self.time.eviction_floor(now).is_some() && self.machine.rules().passes_time_alone()
+        self.clock_state.unevictable_bytes_in_pause(now).is_some()
+            && self.machine.rules().passes_time_alone()
     }
 
     /// Proposes an entry without client commands, whose timestamp advances the state machine's clock.
     fn propose_time_advance(&mut self, core: &Core, now: Time, is_paused: bool) {
-        self.time.expirer.failed_at = Some(now);
-        // On a full disk, skip the key expiry entry unless a read waits for it. Queued commands advance the time anyway.
+        self.clock_state.expirer.proposal_failed_at = Some(now);
+        // Keys expire only when a new entry advances log time. On a full disk, write such an entry only if a read waits
+        // for it. None is needed if commands are queued, because their entry does the same.
         let persistence = &core.persistence;
-        let has_room = !persistence.is_full()
-            || self.time.expirer.has_waiting_read && !persistence.is_reserve_low();
+        let is_awaited = self.clock_state.expirer.has_read_awaiting_expiry;
+        let has_room = !persistence.is_full() || is_awaited && !persistence.is_disk_reserve_low();
         let may_write = has_room && persistence.can_write() && !is_paused;
         if !may_write || self.requests.has_commands() {
             return;
@@ -113,10 +117,13 @@ impl Replica {
         if self.defers_key_expiry(now) {
             payload = Bytes::copy_of(&Order::ADVANCE_TIME.to_frame());
         }
-        if let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.output) {
-            let (next_at, proposed_at) = (self.time.expirer.next_at, Some(now));
-            self.time.expirer =
-                Expirer { next_at, proposed_at, proposed_index: index, ..Expirer::default() };
+        if let Ok((_, index)) = self.raft.propose(now, wall, payload, &mut self.raft_output) {
+            self.clock_state.expirer = Expirer {
+                next_proposal_at: self.clock_state.expirer.next_proposal_at,
+                proposed_at: Some(now),
+                last_expiry_entry_index: index,
+                ..Expirer::default()
+            };
         }
     }
 }

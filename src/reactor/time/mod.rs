@@ -1,7 +1,7 @@
-//! A group's time: log time, the date, and the expiry of keys.
+//! A group's clocks (log entry timestamps and calendar time) and key expiry.
 //!
-//! Owns the core's [`ClockTimers`]. Proposes entries that set the date (`dates`) or let keys expire (`expiring`). The
-//! timestamp for a new entry is the replica's (`replica::clock`).
+//! Owns the core's [`ClockTimers`]. Proposes entries that correct the calendar time (`dates`) or expire keys
+//! (`expiring`). New entries get their timestamps elsewhere, in `replica::clock`.
 
 mod dates;
 pub(crate) mod expiring;
@@ -15,14 +15,13 @@ use crate::host::timers::Timers;
 #[derive(Default)]
 pub(crate) struct ClockTimers {
     /// When each replica's next key expires.
-    expiries: Timers,
-    /// When to compare the groups' dates with the members' wall clocks; `None` while no clock has
-    /// changed.
-    date_check_at: Option<Time>,
+    key_expiry_timers: Timers,
+    /// When to check each group's Unix time against its members' wall clocks; `None` while no clock has changed.
+    next_wall_clock_check_at: Option<Time>,
 }
 
 impl ClockTimers {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.date_check_at.into_iter().chain(self.expiries.next()).min()
+        self.next_wall_clock_check_at.into_iter().chain(self.key_expiry_timers.next()).min()
     }
 }

@@ -17,13 +17,13 @@ const CLOCK_LAG_WAIT_MAX: Micros = Micros::from_secs(5);
 impl Replica {
     fn handle_peer_log_time(&mut self, now: Time, from: NodeId, time: WallTime) {
         if self.is_leader() {
-            if self.time.log_clock.led != self.raft.term() {
-                self.time.log_clock.hear(now, from, time);
+            if self.clock_state.log_clock.led != self.raft.term() {
+                self.clock_state.log_clock.hear(now, from, time);
             }
         } else if self.raft.leader() == Some(from) {
-            self.time.log_clock.follow(now, time);
+            self.clock_state.log_clock.follow(now, time);
         } else {
-            self.time.log_clock.hear(now, from, time);
+            self.clock_state.log_clock.hear(now, from, time);
         }
     }
 }
@@ -38,49 +38,48 @@ impl ClockTimers {
         clock: PeerClock,
     ) {
         let PeerClock { group, log_time, .. } = clock;
-        if host.core.peers.record_clock(now, from, &clock) {
-            self.date_check_at = Some(now);
+        if host.core.peers.record_peer_clock(now, from, &clock) {
+            self.next_wall_clock_check_at = Some(now);
         }
         if let Some((i, time)) = host.index_of(group).zip(log_time) {
             host.replicas[i].handle_peer_log_time(now, from, time);
         }
     }
 
-    /// Takes a new offset of this node's wall clock, which was set or has drifted. Core 0 tells the
-    /// other nodes.
-    pub(crate) fn set_wall_offset(&mut self, core: &mut Core, now: Time, offset: u64) {
-        core.config.wall_offset = offset;
-        self.date_check_at = Some(now);
+    /// Records the new `offset` after this node's wall clock was set or has drifted. Core 0 notifies the other nodes.
+    pub(crate) fn set_wall_clock_offset(&mut self, core: &mut Core, now: Time, offset: u64) {
+        core.config.wall_clock_offset_us = offset;
+        self.next_wall_clock_check_at = Some(now);
         if core.config.core.0 > 0 {
             return;
         }
         let wall_time = core.config.clock(now);
         for node in core.peers.broadcast_targets() {
-            // Send no log time, because the group ID here only selects the receiving core.
-            for number in 0..core.peers.smp(node).unwrap_or_default() {
+            // Reach each of the peer's cores through a dummy group ID. No real group is meant, so send no log timestamp.
+            for number in 0..core.peers.core_count(node).unwrap_or_default() {
                 let group = GroupId(number.into());
-                let clock = PeerClock { group, log_time: None, wall_time, clock: now };
-                core.peers.send_clock(node, clock);
+                let clock = PeerClock { group, log_time: None, wall_time, monotonic_time: now };
+                core.peers.send_clock_reading(node, clock);
             }
         }
     }
 }
 
 /// Returns how long to wait at startup for a wall clock that was set back to reach the time of the last entries.
-pub(crate) fn wall_clock_lag(host: &Host, now: Time) -> Micros {
+pub(crate) fn wall_clock_catch_up_delay(host: &Host, now: Time) -> Micros {
     let wall = host.core.config.clock(now);
-    let lags = host.replicas.iter().filter(|it| !it.lanes.is_stateless()).map(|replica| {
+    let lags = host.replicas.iter().filter(|it| !it.lanes.has_no_state_machine()).map(|replica| {
         let ahead = logged_wall_clock_offset(&replica.raft, &replica.machine);
-        let date = replica.time.log_clock.stamp.0.saturating_add_signed(ahead);
+        let date = replica.clock_state.log_clock.stamp.0.saturating_add_signed(ahead);
         Micros(date.saturating_sub(wall.0))
     });
     lags.filter(|&lag| lag <= CLOCK_LAG_WAIT_MAX).max().unwrap_or_default()
 }
 
 /// Resets each group's clock to its last entry's timestamp as of `now`. Only valid before the first input.
-pub(crate) fn restart_log_time(host: &mut Host, now: Time) {
+pub(crate) fn reset_clocks_to_last_entry(host: &mut Host, now: Time) {
     for replica in &mut host.replicas {
-        replica.time.log_clock = LogClock::default();
+        replica.clock_state.log_clock = LogClock::default();
         replica.update_log_clock(now);
     }
 }

@@ -9,12 +9,12 @@ use crate::convert::map::decode_map;
 use crate::core::Core;
 use crate::effects::Effects;
 use crate::master::map::{send_map_epoch, send_map_to_cores};
-use crate::members::locations::{announce_all_locations, query_new_groups};
+use crate::members::locations::{announce_all_locations, query_new_group_locations};
 use crate::members::presence::bootstrap_groups;
 
 impl Reactor {
     /// Notifies all subsystems that the failure detector has reached a node. `first`: no earlier incarnation is known.
-    pub(super) fn node_up(
+    pub(super) fn handle_node_up(
         &mut self,
         now: Time,
         node: NodeId,
@@ -24,39 +24,39 @@ impl Reactor {
     ) {
         self.host.core.peers.record_identity(node, incarnation, first);
         if self.host.core.peers.mark_up(now, node, incarnation, smp) {
-            self.master_service.resync_map_with(&mut self.host.core, node);
-            self.movement.resend_progress_to(&mut self.host, node);
-            self.node_changed(now, node);
-            self.handovers.campaign_where_preferred(&mut self.host, now);
+            self.shard_master.resync_map_with(&mut self.host.core, node);
+            self.slot_mover.resend_progress_to(&mut self.host, node);
+            self.handle_node_up_or_down(now, node);
+            self.leader_transfers.campaign_if_preferred_leader(&mut self.host, now);
             announce_all_locations(&mut self.host, node);
             self.hash_checks.recheck_node(&mut self.host, now, node);
             self.users.schedule_sync();
-            self.host.core.broker.node_up(now, node);
+            self.host.core.broker.handle_node_up(now, node);
         } else if !first {
-            // Recheck group members, because the node's replacement disk may have been mistaken for its original one.
-            self.members.schedule_comparison(now);
+            // The node runs on a replacement disk. Recheck memberships, as groups may have taken it for the original disk.
+            self.members.schedule_map_check(now);
         }
     }
 
-    pub(super) fn node_down(&mut self, now: Time, node: NodeId) {
+    pub(super) fn handle_node_down(&mut self, now: Time, node: NodeId) {
         self.host.core.peers.mark_down(node);
         self.users.handle_node_down(&self.host.core, node);
         self.admin.handle_node_down(&mut self.host.core, node);
-        self.movement.resend_progress_to(&mut self.host, node);
-        self.node_changed(now, node);
+        self.slot_mover.resend_progress_to(&mut self.host, node);
+        self.handle_node_up_or_down(now, node);
     }
 
     /// Tells every replica that a node came up or went down. Even a group without that node may
     /// have it as a member later.
-    fn node_changed(&mut self, now: Time, node: NodeId) {
-        if self.host.core.meta_nodes().any(|hub| hub == node) {
-            self.host.core.peers.invalidate_mesh();
+    fn handle_node_up_or_down(&mut self, now: Time, node: NodeId) {
+        if self.host.core.shard_master_nodes().any(|hub| hub == node) {
+            self.host.core.peers.mark_monitored_set_stale();
         }
         self.host.core.snapshots.outgoing.reset(node);
         if !self.host.core.map.lanes.is_empty()
             || self.host.replicas.iter().any(|it| it.is_hosted() && it.is_catching_up())
         {
-            self.handovers.schedule_leader_check(&self.host.core, now);
+            self.leader_transfers.schedule_leader_check(&self.host.core, now);
         }
         let input = self.host.core.peers.liveness(node);
         for i in 0..self.host.replicas.len() {
@@ -69,8 +69,8 @@ impl Reactor {
     /// messages may be lost.
     pub(super) fn reset_peer(&mut self, now: Time, node: NodeId) {
         self.host.core.snapshots.outgoing.reset(node);
-        self.master_service.resync_map_with(&mut self.host.core, node);
-        self.movement.resend_progress_to(&mut self.host, node);
+        self.shard_master.resync_map_with(&mut self.host.core, node);
+        self.slot_mover.resend_progress_to(&mut self.host, node);
         for i in 0..self.host.replicas.len() {
             let meta = self.host.replicas[i].group == META;
             if meta || self.host.replicas[i].raft.configuration().is_member(node) {
@@ -81,45 +81,46 @@ impl Reactor {
 
     /// Adopts a map that has become durable, and tells the other cores and nodes.
     pub(super) fn map_written(&mut self, now: Time, epoch: u64) {
-        let Some(bytes) = self.master_service.finish_map_write(epoch) else { return };
+        let Some(bytes) = self.shard_master.finish_map_write(epoch) else { return };
         send_map_to_cores(&mut self.host.core, &bytes);
-        self.adopt_map(now, &bytes);
+        self.adopt_shard_map(now, &bytes);
         for node in self.host.core.peers.broadcast_targets() {
             send_map_epoch(&mut self.host.core, node);
         }
     }
 
-    /// Adopts the map if it is newer. Either way the groups report their progress again. Core 0 has verified `bytes`.
-    pub(super) fn adopt_map(&mut self, now: Time, bytes: &[u8]) {
+    /// Adopts the shard map in `bytes`, which core 0 has validated, if it is newer. Even if it is not, this core's
+    /// groups resend their slot migration progress.
+    pub(super) fn adopt_shard_map(&mut self, now: Time, bytes: &[u8]) {
         let map = decode_map(bytes).expect("core 0 has read it");
         if map.epoch <= self.host.core.map.epoch {
-            return self.movement.resend_progress(&mut self.host);
+            return self.slot_mover.resend_migration_progress(&mut self.host);
         }
         let before = self.host.core.map.epoch;
-        self.master_service.adopt_map(&mut self.host.core, map);
+        self.shard_master.adopt_shard_map(&mut self.host.core, map);
         for i in 0..self.host.replicas.len() {
-            self.host.touch(i);
-            self.host.replicas[i].follow_map(&self.host.core.map);
+            self.host.schedule_replica(i);
+            self.host.replicas[i].update_from_shard_map(&self.host.core.map);
         }
-        self.movement.resend_progress(&mut self.host);
+        self.slot_mover.resend_migration_progress(&mut self.host);
         bootstrap_groups(&mut self.host, now);
-        query_new_groups(&mut self.host, before);
-        self.handovers.campaign_where_preferred(&mut self.host, now);
-        self.handovers.schedule_leader_check(&self.host.core, now);
-        self.members.schedule_comparison(now);
+        query_new_group_locations(&mut self.host, before);
+        self.leader_transfers.campaign_if_preferred_leader(&mut self.host, now);
+        self.leader_transfers.schedule_leader_check(&self.host.core, now);
+        self.members.schedule_map_check(now);
     }
 
     /// Recomputes which nodes this core does not monitor, if that set is stale.
-    pub(super) fn update_unwatched_nodes(&mut self, effects: &mut Effects) {
-        if !self.host.core.peers.is_mesh_stale() {
+    pub(super) fn recompute_monitored_set(&mut self, effects: &mut Effects) {
+        if !self.host.core.peers.is_monitored_set_stale() {
             return;
         }
-        let hubs: Vec<NodeId> = self.host.core.meta_nodes().collect();
+        let hubs: Vec<NodeId> = self.host.core.shard_master_nodes().collect();
         let here =
             self.host.replicas.iter().filter(|it| it.is_hosted()).map(|it| (it.group, &it.raft));
         let Core { peers, config, map, .. } = &mut self.host.core;
-        for node in peers.recompute_mesh(config.node, map, &hubs, here, effects) {
-            self.master_service.resync_map_with(&mut self.host.core, node);
+        for node in peers.recompute_monitored_set(config.node, map, &hubs, here, effects) {
+            self.shard_master.resync_map_with(&mut self.host.core, node);
             announce_all_locations(&mut self.host, node);
         }
     }

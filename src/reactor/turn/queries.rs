@@ -18,24 +18,27 @@ use crate::messages::admin::GroupMembers;
 use crate::replica::Replica;
 use crate::state::catching_up::ReplayProgress;
 use crate::state::clients::locality::SlotLocalityStats;
-use crate::state::movement::state::runs_of;
-use crate::state::skipping::{CommandId, SkippedCommands};
+use crate::state::movement::state::to_slot_ranges;
+use crate::state::skipping::{CommandSkipList, LoggedCommandId};
 use crate::status::readiness::needed_replicas;
 use crate::status::usage::CoreUsage;
 use crate::status::{CoreMemoryStats, CoreStatus, GroupStatus, ReplicaView};
 use crate::storage::size_limit;
-use crate::time::wall_clock::{restart_log_time, wall_clock_lag};
+use crate::time::wall_clock::{reset_clocks_to_last_entry, wall_clock_catch_up_delay};
 
 impl Reactor {
     /// Returns the approximate bytes of the core's states, log entries, incoming snapshots and copy-on-write images.
     pub const fn memory_held_bytes(&self) -> u64 {
         let (usage, memory) = (&self.host.core.usage, &self.host.core.memory);
-        usage.state + usage.entry_bytes + usage.incoming_snapshot + memory.image_bytes
+        usage.state_bytes
+            + usage.log_entry_bytes
+            + usage.incoming_snapshot_bytes
+            + memory.cow_image_bytes
     }
 
-    /// Returns the last durable log batch with data, to which the driver advances `wal::EndMark`.
+    /// Returns the last non-empty log batch that is durable. The I/O layer records it as the log's end (`wal::EndMark`).
     pub fn durable_log_end(&self) -> BatchNumber {
-        self.host.core.persistence.log().durable_data_batch()
+        self.host.core.persistence.log().last_durable_data_batch()
     }
 
     /// Tells the reactor the volume's free bytes. While disk space is ample, the log may grow as large as the core's
@@ -44,15 +47,15 @@ impl Reactor {
         size_limit::record_free_space(&mut self.host, free_bytes);
     }
 
-    /// Reports how long this thread has recently waited for a CPU per event-loop turn. While that is long, small
-    /// requests may be delayed a few milliseconds for batching. Call it a few times a second, or never.
+    /// Tells the reactor how long its thread waits for a CPU per event-loop turn. If CPUs are contended, it may delay
+    /// small requests a few milliseconds to batch them. Optional; if used, call it a few times a second.
     pub fn record_cpu_wait(&mut self, wait: Micros) {
         self.host.core.batcher.set_cpu_wait(wait);
     }
 
     /// Returns how many replicas cache data for a later read: a large reply, or a script's copies of keys.
     #[doc(hidden)]
-    pub fn replicas_with_read_copies(&self) -> usize {
+    pub fn count_read_buffer_replicas(&self) -> usize {
         self.host.replicas.iter().filter(|it| it.machine.has_read_buffers()).count()
     }
 
@@ -70,9 +73,10 @@ impl Reactor {
     pub fn open_txns(&self) -> Vec<(Unfinished, bool)> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
         let spare = |mut left: Unfinished| {
-            // Report a long lease, so that no gateway tries to finish the transaction by resending the skipped command
-            // that crashes nodes. The transaction is still listed as prepared.
-            if self.host.core.outbox.executor.skips.blocks_transaction(left.transaction.nonce) {
+            // Gateways finish a transaction whose lease has expired, which here would resend a command that was skipped
+            // because it crashes nodes. So report an endless lease, but still list the transaction as prepared.
+            let skipped = &self.host.core.outbox.executor.skipped_commands;
+            if skipped.skips_end_of_transaction(left.transaction.nonce) {
                 left.transaction.lease_ms = u32::MAX;
             }
             left
@@ -81,7 +85,7 @@ impl Reactor {
             .collect()
     }
 
-    /// A summary for the administration port; `with_hash` computes state hashes, O(state).
+    /// Returns this core's status for the admin API. `with_hash` adds state hashes, which means reading all data.
     pub fn status(&self, with_hash: bool) -> CoreStatus {
         let counters = self.host.core.outbox.executor.counters;
         let (log_writes, log_bytes, waits) = self.host.core.persistence.write_stats();
@@ -89,11 +93,11 @@ impl Reactor {
         let pressure = &self.host.core.memory.pressure;
         CoreStatus {
             core: self.host.core.config.core,
-            groups: self.statuses(with_hash),
-            state_bytes: self.host.core.usage.state,
-            working_bytes: self.host.core.usage.state.saturating_sub(data.sum()),
-            memory_max: self.host.core.displayed_share(),
-            reserved_bytes: self.host.core.usage.reserved,
+            groups: self.local_replica_statuses(with_hash),
+            state_bytes: self.host.core.usage.state_bytes,
+            working_bytes: self.host.core.usage.state_bytes.saturating_sub(data.sum()),
+            memory_max: self.host.core.memory_share_for_status(),
+            reserved_bytes: self.host.core.usage.reserved_bytes,
             memory_full: self.host.core.is_out_of_memory(),
             data_limit: (pressure.maxmemory, pressure.eviction_config.is_some()),
             disk_full: self.host.core.persistence.is_full(),
@@ -101,26 +105,26 @@ impl Reactor {
             commands: counters.commands,
             reads: counters.reads,
             deduplicated: counters.deduplicated,
-            expired_keys: counters.expired,
-            evicted_keys: counters.evicted,
+            expired_keys: counters.expired_key_count,
+            evicted_keys: counters.evicted_key_count,
             log_writes,
             log_bytes,
             log_segment_waits: waits.count,
-            log_segment_wait_ms: waits.total.0 / 1_000,
-            log_segment_wait_max_ms: waits.longest.0 / 1_000,
-            log_reads: self.host.core.retention.log_reads.started_count,
+            log_segment_wait_ms: waits.total_wait_time.0 / 1_000,
+            log_segment_wait_max_ms: waits.longest_finished_wait.0 / 1_000,
+            log_reads: self.host.core.log_retention.log_read_queue.started_read_count,
             log_segments: self.host.core.persistence.log().live_segments() as u64,
             log_size_bytes: self.host.core.persistence.log().live_bytes(),
-            entries_in_memory_bytes: self.host.core.usage.entry_bytes,
+            entries_in_memory_bytes: self.host.core.usage.log_entry_bytes,
             under_way_bytes: self.host.in_flight_bytes(),
             under_way_max: self.host.core.config.in_flight_bytes_max(),
             snapshots_frozen_bytes: self.host.core.snapshots.retained_bytes_max(),
-            images_bytes: self.host.core.memory.image_bytes,
-            snapshots_received_bytes: self.host.core.usage.incoming_snapshot,
-            unreclaimed_keys: self.movement.unreclaimed_keys(&self.host),
+            images_bytes: self.host.core.memory.cow_image_bytes,
+            snapshots_received_bytes: self.host.core.usage.incoming_snapshot_bytes,
+            unreclaimed_keys: self.slot_mover.unreclaimed_key_count(&self.host),
             snapshots: self.host.core.snapshots.finished_count(),
             makes_snapshot: self.host.core.snapshots.write_job.is_some(),
-            divergences: self.host.core.divergences,
+            divergences: self.host.core.replica_divergence_count,
         }
     }
 
@@ -128,14 +132,15 @@ impl Reactor {
     /// and simulators. Core 0 comes first.
     pub fn unready_groups(cores: &[&Self]) -> Vec<String> {
         let Some(core) = cores.first().map(|it| &it.host.core) else { return Vec::new() };
-        let replicas: Vec<_> = cores.iter().flat_map(|it| it.statuses(false)).collect();
+        let replicas: Vec<_> =
+            cores.iter().flat_map(|it| it.local_replica_statuses(false)).collect();
         let is_up = |node| core.is_reachable(node);
         let needed = needed_replicas(&core.map, replicas.iter().collect(), &is_up);
         needed.into_iter().filter_map(GroupStatus::unready_reason).collect()
     }
 
     /// Returns the data sizes of the groups led here, and their command counts since the last call. Takes up to 1 ms.
-    pub fn take_usage(&mut self) -> CoreUsage {
+    pub fn take_keyspace_usage(&mut self) -> CoreUsage {
         self.usage_tracker.measure(&mut self.host)
     }
 
@@ -149,8 +154,8 @@ impl Reactor {
         self.host.core.peers.reported_version(node)
     }
 
-    /// How far the core is in applying the entries that it found in its log. The replica of a
-    /// group without slots counts only while it has a leader, which it may never get.
+    /// Returns the core's progress in replaying its log after a restart. Leaderless groups that own no slots are left
+    /// out, because they may never get a leader and so never finish.
     pub fn replay_progress(&self) -> ReplayProgress {
         let mut replay = ReplayProgress::default();
         let owners = LazyCell::new(|| self.host.core.map.owning_groups());
@@ -169,10 +174,10 @@ impl Reactor {
     pub fn memory_usage(&self) -> CoreMemoryStats {
         let core = &self.host.core;
         CoreMemoryStats {
-            state_bytes: core.usage.state,
-            reserved_bytes: core.usage.reserved,
-            image_bytes: core.memory.image_bytes,
-            incoming_snapshot_bytes: core.usage.incoming_snapshot,
+            state_bytes: core.usage.state_bytes,
+            reserved_bytes: core.usage.reserved_bytes,
+            cow_image_bytes: core.memory.cow_image_bytes,
+            incoming_snapshot_bytes: core.usage.incoming_snapshot_bytes,
             overcommit_bytes_max: core.config.overcommit_bytes_max(),
         }
     }
@@ -187,10 +192,10 @@ impl Reactor {
         let led = self.host.replicas.iter().filter(|replica| replica.is_leader());
         let sets = led.flat_map(|it| [it.slots.arriving_slots(), it.slots.leaving_slots()]);
         let map = &self.host.core.map;
-        sets.flat_map(move |set| runs_of(set.iter().map(|&slot| (slot, map.group_of(slot)))))
+        sets.flat_map(move |set| to_slot_ranges(set.iter().map(|&slot| (slot, map.group_of(slot)))))
     }
 
-    fn statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
+    fn local_replica_statuses(&self, with_hash: bool) -> Vec<GroupStatus> {
         let here = self.host.replicas.iter().filter(|replica| replica.is_hosted());
         let evictable = self.host.core.memory.pressure.evictable_keys();
         let mut statuses: Vec<_> =
@@ -210,8 +215,8 @@ impl Reactor {
 
     /// Makes the reactor refuse these commands instead of executing them. Every reactor of a
     /// cluster must be given the same ones before its first turn.
-    pub fn skip_commands(&mut self, commands: &[CommandId]) {
-        self.host.core.outbox.executor.skips = SkippedCommands::new(commands);
+    pub fn set_commands_to_skip(&mut self, commands: &[LoggedCommandId]) {
+        self.host.core.outbox.executor.skipped_commands = CommandSkipList::new(commands);
     }
 
     /// Whether, after `Input::HandOverLeadership`, every group led here is led elsewhere or cannot be.
@@ -219,14 +224,14 @@ impl Reactor {
         self.host.replicas.iter().all(Replica::has_handed_over)
     }
 
-    /// Whether the first map is about to be replaced by one that concentrates the slots in few groups. On core 0 only.
-    pub fn awaits_slot_concentration(&self) -> bool {
-        self.master_service.awaits_slot_concentration(&self.host)
+    /// Whether a new cluster's shard map is about to be replaced to put all slots in a few groups. On core 0 only.
+    pub fn awaits_initial_slot_layout(&self) -> bool {
+        self.shard_master.awaits_initial_slot_layout(&self.host)
     }
 
     /// How the commands that were executed here are distributed over slots.
     pub const fn slot_locality(&self) -> SlotLocalityStats {
-        self.host.core.outbox.executor.locality
+        self.host.core.outbox.executor.slot_locality_stats
     }
 
     /// Returns when a delayed log write is due. Unlike the rest of [`Self::deadline`], this needs a precise timer.
@@ -236,12 +241,12 @@ impl Reactor {
 
     /// Returns when more followers must be asked to confirm a pending read. This needs a precise timer.
     pub fn read_deadline(&self) -> Option<Time> {
-        self.host.reads_timers.next()
+        self.host.read_timers.next()
     }
 
     /// Returns when the requests delayed for batching are released. This needs a precise timer.
     pub const fn batch_deadline(&self) -> Option<Time> {
-        self.host.core.batcher.release_at()
+        self.host.core.batcher.hold_requests_until()
     }
 
     /// Returns the epoch of this core's current shard map.
@@ -284,10 +289,10 @@ impl Reactor {
         self.host.leader_of(group)
     }
 
-    /// The leader to which this node sends clients of `group`. A node that leads one of the group's
-    /// lanes names itself, since a client that asks it is nearer to it than to others.
-    pub fn nearest_leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.host.nearest_leader_of(group)
+    /// Returns the leader that clients of `group` are told to use. If this node is one of a multi-leader group's
+    /// leaders, it returns itself, on the assumption that clients contact the node nearest to them.
+    pub fn preferred_leader_for_clients(&self, group: GroupId) -> Option<NodeId> {
+        self.host.preferred_leader_for_clients(group)
     }
 
     /// The cluster version that this core knows to be in force.
@@ -295,30 +300,32 @@ impl Reactor {
         self.host.core.cluster_version()
     }
 
-    /// Whether the cluster version supports atomic cross-group commands; `None` while that is unknown. A gateway then
-    /// does not split such commands: waiting fails with an error at worst, while splitting silently loses atomicity.
+    /// Whether the cluster version supports atomic cross-group commands. While that is unknown (`None`), a gateway
+    /// waits instead of splitting them by group: waiting at worst gives an error, but splitting silently loses
+    /// atomicity.
     pub fn supports_atomic_commit(&self, now: Time) -> Option<bool> {
         let has_holds = self.cluster_version().rules().has_holds()
             || self.expected_cluster_version(now).rules().has_holds();
         (has_holds || self.host.core.peers.is_version_confirmed).then_some(has_holds)
     }
 
-    /// Returns the version that groups have or are about to upgrade to. A new cluster starts at version 1, which its
-    /// first clients should not see.
+    /// Returns the cluster version that the groups run or are about to upgrade to. A new cluster runs version 1 for a
+    /// moment before it upgrades, and its first clients should not see that.
     pub fn expected_cluster_version(&self, now: Time) -> ClusterVersion {
         expected_cluster_version(&self.host.core, now)
     }
 
-    /// How long to wait after recovery, until the wall clock shows the dates of the last entries again.
+    /// Returns how long to wait after recovery for the wall clock to catch up with the last log entries' times.
     ///
-    /// Log time cannot go back. If all members started with clocks that are behind their logs, the dates would have to,
-    /// and every key would report an earlier expiry than it was given. Call [`Self::restart_log_time`] after the wait.
-    pub fn wall_clock_lag(&self, now: Time) -> Micros {
-        wall_clock_lag(&self.host, now)
+    /// Entry timestamps cannot go back. If all members started with clocks behind their logs, the group's calendar time
+    /// would have to, and every key would report an earlier expiry than it was given. Call [`Self::reset_clocks_to_last_entry`]
+    /// after the wait.
+    pub fn wall_clock_catch_up_delay(&self, now: Time) -> Micros {
+        wall_clock_catch_up_delay(&self.host, now)
     }
 
     /// Resets each group's clock to its last entry's timestamp as of `now`. Only valid before the first input.
-    pub fn restart_log_time(&mut self, now: Time) {
-        restart_log_time(&mut self.host, now);
+    pub fn reset_clocks_to_last_entry(&mut self, now: Time) {
+        reset_clocks_to_last_entry(&mut self.host, now);
     }
 }

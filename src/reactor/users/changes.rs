@@ -1,4 +1,4 @@
-//! The shard master's side of a user table change: it logs the table, and answers once enough nodes have it.
+//! Changes ACL users at the shard master: logs the new user table, and answers once enough nodes have it.
 
 use sunstar_base::limits::USER_TABLE_MAX;
 use sunstar_base::settings::ClusterSettings;
@@ -7,11 +7,11 @@ use sunstar_raft::Configuration;
 use sunstar_wire::movement::Order;
 
 use super::propagation::is_majority;
-use super::state::{PendingChange, UserReplicator};
-use crate::admin::{AdminRequests, Caller};
+use super::state::{AclUserReplicator, PendingChange};
+use crate::admin::{AdminCaller, AdminRequests};
 use crate::core::Core;
 use crate::host::Host;
-use crate::messages::admin::{GroupError, GroupRefusal, refusal};
+use crate::messages::admin::{GroupError, GroupRefusal, new_refusal};
 use crate::messages::master::PlacementView;
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::clients::proposed::PendingProposal;
@@ -19,29 +19,29 @@ use crate::state::master::MasterDecision;
 
 /// How long a change of users waits for every node that is up. After that a majority of each group
 /// suffices.
-const ALL_NODES_TIMEOUT: Micros = Micros::from_secs(2);
+const ALL_NODES_ACK_TIMEOUT: Micros = Micros::from_secs(2);
 /// How long a change of users may take to spread. By then its sender has given up, and gets no
 /// answer.
 const PROPAGATION_TIMEOUT: Micros = Micros::from_secs(5);
 
-impl UserReplicator {
+impl AclUserReplicator {
     /// Proposes a new user table in group 0, whose leader is the replica at `i`.
     pub(crate) fn propose(
         &mut self,
         host: &mut Host,
         now: Time,
         i: usize,
-        caller: Caller,
+        caller: AdminCaller,
         table: &UserTable,
     ) -> Result<(), GroupRefusal> {
-        let version = host.replicas[i].machine.version();
+        let version = host.replicas[i].machine.cluster_version();
         let has_settings = !ClusterSettings::in_table(&table.bytes).is_empty();
         if !version.rules().has_users() || has_settings && !version.rules().has_settings() {
-            return Err(refusal(GroupError::NotReady, "the shard master is still recovering"));
+            return Err(new_refusal(GroupError::NotReady, "the shard master is still recovering"));
         }
         if !(1..=USER_TABLE_MAX).contains(&table.bytes.len()) {
             let message = format!("a table of users has 1 to {USER_TABLE_MAX} bytes");
-            return Err(refusal(GroupError::Invalid, message));
+            return Err(new_refusal(GroupError::Invalid, message));
         }
         let order = Order::SetUsers { version: table.version, table: &table.bytes };
         let (term, index) = host.propose_control(now, i, &order)?;
@@ -49,8 +49,9 @@ impl UserReplicator {
         Ok(())
     }
 
-    /// After group 0, the replica at `i`, applied entries: adopts a new user table, and resolves the proposed changes.
-    pub(crate) fn after_apply(
+    /// Adopts any new ACL user table and resolves the pending changes, after the shard master (replica `i`) applied
+    /// entries.
+    pub(crate) fn on_entries_applied(
         &mut self,
         host: &mut Host,
         admin: &mut AdminRequests,
@@ -58,23 +59,23 @@ impl UserReplicator {
         i: usize,
         decisions: &[MasterDecision],
     ) {
-        let (replica, held) = (&host.replicas[i], self.table.version);
-        self.needs_sync |= !self.has_quorum;
+        let (replica, held) = (&host.replicas[i], self.user_table.version);
+        self.table_needs_sync |= !self.has_quorum;
         let applied = replica.applied_index();
         if let Some(table) = replica.shard_master.users().filter(|it| it.version > held).cloned() {
-            self.adopt_table(&mut host.core, &table);
+            self.install_user_table_if_newer(&mut host.core, &table);
         }
-        while let Some(PendingProposal { term, index, waiter: caller }) =
-            self.proposed_changes.take_upto(applied)
-        {
+        while let Some(proposal) = self.proposed_changes.take_upto(applied) {
+            let PendingProposal { term, index, waiter: caller } = proposal;
             let decision = decisions.iter().find(|it| (it.term, it.index) == (term, index));
             match decision.map(|it| &it.result) {
-                Some(&Ok(Some(version))) => {
-                    self.unsynced_changes.push(PendingChange { caller, version, applied_at: now });
+                Some(&Ok(Some(table_version))) => {
+                    let change = PendingChange { caller, table_version, applied_at: now };
+                    self.unsynced_changes.push(change);
                 }
                 Some(_) => {
-                    let refused = refusal(GroupError::UnderWay, "another change came first");
-                    admin.answer_placement(&mut host.core, caller, Err(refused));
+                    let refused = new_refusal(GroupError::UnderWay, "another change came first");
+                    admin.answer_placement_request(&mut host.core, caller, Err(refused));
                 }
                 // The entry was replaced or is covered by a snapshot. Its outcome is unknown, so no answer is sent.
                 None => {}
@@ -91,7 +92,7 @@ impl UserReplicator {
     ) {
         for change in std::mem::take(&mut self.unsynced_changes) {
             if self.is_synced(core, &change, now) || is_planted(PlantedBug::UsersAnsweredEarly) {
-                admin.answer_placement(core, change.caller, Ok(PlacementView::default()));
+                admin.answer_placement_request(core, change.caller, Ok(PlacementView::default()));
             } else if now < change.applied_at + PROPAGATION_TIMEOUT {
                 self.unsynced_changes.push(change);
             }
@@ -99,20 +100,20 @@ impl UserReplicator {
     }
 
     fn is_synced(&self, core: &Core, change: &PendingChange, now: Time) -> bool {
-        let PendingChange { version, applied_at, .. } = *change;
-        let enforces = |node| self.versions_of(core, node).is_some_and(|it| it.applied >= version);
-        let has_stored = |node| {
-            self.versions_of(core, node).is_some_and(|it| it.applied.min(it.stored) >= version)
-        };
+        let PendingChange { table_version, applied_at, .. } = *change;
+        let versions = |node| self.table_versions_of(core, node);
+        let enforces = |node| versions(node).is_some_and(|it| it.applied >= table_version);
+        let has_stored =
+            |node| versions(node).is_some_and(|it| it.applied.min(it.on_disk) >= table_version);
         let mut reached = core.peers.up_nodes().into_iter().chain([core.config.node]);
-        (now >= applied_at + ALL_NODES_TIMEOUT || reached.all(enforces))
+        (now >= applied_at + ALL_NODES_ACK_TIMEOUT || reached.all(enforces))
             && self.required_quorums(core).all(|it| is_majority(it, has_stored))
     }
 
-    /// Returns the known members of every group in which a majority must store a user table change.
+    /// Returns the groups' configurations. A change of ACL users is acknowledged once a majority of each has stored it.
     fn required_quorums<'a>(&self, core: &'a Core) -> impl Iterator<Item = &'a Configuration> {
-        let groups =
-            core.map.all_groups().filter(|info| !self.exempt_groups.contains(&info.id.base()));
-        groups.filter_map(|info| Some(&core.directory.find(info.id)?.configuration))
+        let exempt = &self.groups_without_slots;
+        let groups = core.map.all_groups().filter(move |info| !exempt.contains(&info.id.base()));
+        groups.filter_map(|info| Some(&core.group_directory.find(info.id)?.configuration))
     }
 }

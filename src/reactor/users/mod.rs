@@ -1,6 +1,6 @@
 //! How the table of users reaches every core, and when a core may trust its copy. It also holds the cluster's settings.
 //!
-//! Owns [`UserReplicator`](state::UserReplicator). Emits `Effects::user_table` for authenticating clients, and handles
+//! Owns [`AclUserReplicator`](state::AclUserReplicator). Emits `Effects::user_table` for authenticating clients, and handles
 //! `changes` on the shard
 //! master.
 //!

@@ -10,12 +10,12 @@ use sunstar_commands::{Command, Flags, Id};
 
 use super::discovery::is_discovery_command;
 use super::permissions::{authorize, encode_permissions, recheck_calls};
-use crate::connection::{Connection, LogArgs, OUTAGE_WAIT_MAX};
+use crate::connection::{Connection, OUTAGE_WAIT_MAX, RedactedCommandArgs};
 use crate::context::{Context, touches_data};
 use crate::node::Parameter;
 use crate::protocol::{Args, NO_MAJORITY, Verdict};
 
-const STALE_ACL: &str =
+const STALE_ACL_ERROR: &str =
     "CLUSTERDOWN The cluster is down: this node reaches no majority, or lacks the newest users";
 
 #[derive(Debug)]
@@ -77,7 +77,7 @@ impl AccessControl {
         match self.users_freshness {
             Freshness::Current => {}
             Freshness::Unconfirmed if state.auth.login.is_none() || !touches_data(command) => {}
-            _ => self.await_current_users(cx, state, command)?,
+            _ => self.delay_while_acl_is_stale(cx, state, command)?,
         }
         if is_discovery_command(cx, state, command, args) {
             return Ok(());
@@ -91,19 +91,17 @@ impl AccessControl {
         let user = login.user();
         // Permissions may have been revoked since the commands were queued.
         let queued = state.multi.queued.as_ref().filter(|_| command.id == Id::EXEC);
-        let checked =
-            authorize(user, command, &args.iter_from(0).collect::<Vec<_>>()).and_then(|()| {
-                queued.map_or(Ok(()), |queued| recheck_calls(user, queued.key_command_args()))
-            });
+        let checked = authorize(user, command, &args.iter_from(0).collect::<Vec<_>>())
+            .and_then(|()| queued.map_or(Ok(()), |it| recheck_calls(user, it.key_command_args())));
         let Err(denial) = checked else { return Ok(()) };
         let (error, event) = (denial.error(user), denial.into_event(user, acl_log_context(state)));
         state.last_command = Some(command);
-        self.log_refusal(event, &state.client_list_line(cx.now), cx.now);
+        self.log_denial(event, &state.client_list_line(cx.now), cx.now);
         Err(cx.reject_or_abort(state, command, &error))
     }
 
     /// Delays a command while this node's copy of the ACL users may be stale, and rejects it after a timeout.
-    pub(crate) fn await_current_users(
+    pub(crate) fn delay_while_acl_is_stale(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -115,11 +113,11 @@ impl AccessControl {
         if cx.rejects_data_commands(state.mode()) {
             return cx.reject_and_close(state, command);
         }
-        // Blocking commands wait longer and get another error, because workers exit on `CLUSTERDOWN`.
+        // Job queue workers exit on `CLUSTERDOWN`, so their blocking commands wait longer and fail with a different error.
         let blocks = command.has(Flags::BLOCKING) && state.multi.queued.is_none();
         let timeout = if blocks { OUTAGE_WAIT_MAX } else { cx.settings.command_timeout };
-        if cx.now.since(*state.auth.blocked_since.get_or_insert(cx.now)) < timeout {
-            return Err(cx.postpone_briefly(state));
+        if cx.now.since(*state.auth.awaiting_acl_since.get_or_insert(cx.now)) < timeout {
+            return Err(cx.postpone_command_briefly(state));
         }
         // A transaction is rejected only at `EXEC`. If `MULTI` failed, the pipelined commands could run individually.
         match command.id {
@@ -128,7 +126,7 @@ impl AccessControl {
             _ if state.multi.queued.is_some() => return Ok(()),
             _ => {}
         }
-        Err(cx.reject(state, command, if blocks { NO_MAJORITY } else { STALE_ACL }))
+        Err(cx.reject(state, command, if blocks { NO_MAJORITY } else { STALE_ACL_ERROR }))
     }
 
     /// Logs a connection in, for `AUTH` or `HELLO`. A failure leaves the connection's user as it was.
@@ -148,33 +146,34 @@ impl AccessControl {
                 Ok(())
             }
             // A throttled login is delayed, because libraries would take any error for a wrong password.
-            Err(LoginError::Throttled) => Err(cx.postpone_briefly(state)),
+            Err(LoginError::Throttled) => Err(cx.postpone_command_briefly(state)),
             Err(error) => {
-                self.await_current_users(cx, state, command)?;
+                self.delay_while_acl_is_stale(cx, state, command)?;
                 let object = command.name.to_ascii_uppercase().into_bytes();
                 let (context, user) = (acl_log_context(state), name.to_vec());
                 let event = DenialEvent { reason: DenialReason::Auth, context, object, user };
-                self.log_refusal(event, &state.client_list_line(cx.now), cx.now);
+                self.log_denial(event, &state.client_list_line(cx.now), cx.now);
                 Err(state.fail(&error.to_string()))
             }
         }
     }
 
     /// Adds an entry to `ACL LOG`. `client` is the client's line in `CLIENT LIST`.
-    pub(crate) fn log_refusal(&self, event: DenialEvent, client: &str, now: Time) {
-        self.acl.borrow_mut().log.add(event, client.trim_end().to_owned(), now);
+    pub(crate) fn log_denial(&self, event: DenialEvent, client: &str, now: Time) {
+        self.acl.borrow_mut().denial_log.add(event, client.trim_end().to_owned(), now);
     }
 
     /// Limits this core's `ACL LOG` to `acllog-max-len` entries.
     pub(crate) fn limit_acl_log(&self, cx: &Context) {
-        self.acl.borrow_mut().log.set_limit(cx.stats.parameters.get_usize(Parameter::AclLogMax));
+        let limit = cx.stats.node_parameters.get_usize(Parameter::AclLogMax);
+        self.acl.borrow_mut().denial_log.set_limit(limit);
     }
 
     /// This core's entries of `ACL LOG`, under IDs that no other core uses.
     pub(crate) fn acl_log_entries(&self, cx: &Context) -> Vec<LogEntry> {
-        let (core, smp) = (u64::from(cx.settings.core), u64::from(cx.settings.smp));
+        let (core, smp) = (u64::from(cx.settings.core), u64::from(cx.settings.core_count));
         let renumber = |entry: &LogEntry| LogEntry { id: entry.id * smp + core, ..entry.clone() };
-        self.acl().log.entries().map(renumber).collect()
+        self.acl().denial_log.entries().map(renumber).collect()
     }
 }
 
@@ -190,7 +189,7 @@ pub(crate) fn audit_command(state: &Connection, command: &'static Command, args:
     };
     if is_logged {
         let outcome = if state.replies.error_code.is_some() { "refused" } else { "accepted" };
-        let line = LogArgs::new(command.id, args).arguments().join(&b' ');
+        let line = RedactedCommandArgs::new(command.id, args).arguments().join(&b' ');
         sunstar_acl::audit(&state.audit_identity(), &line.escape_ascii().to_string(), outcome);
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn is_discovery_command(
 ) -> bool {
     let is_open = match command.id {
         _ if command.container().id == Id::SENTINEL => true,
-        // An authenticated subscription receives published messages, so it needs the user's permissions.
+        // Logged-in clients get no exemption: their subscriptions receive real messages, so their ACLs must be checked.
         _ if state.auth.login.is_some() => false,
         Id::PING | Id::CLIENT_SETNAME | Id::CLIENT_SETINFO | Id::UNSUBSCRIBE | Id::PUNSUBSCRIBE => {
             true
@@ -38,8 +38,8 @@ pub(super) fn is_discovery_command(
     is_open && cx.is_setting_enabled(NO_PASSWORD_SETTING)
 }
 
-/// Whether a client without a login may subscribe. A Sentinel channel is required, or a missing password would go
-/// unnoticed.
+/// Whether a client may subscribe without logging in. One channel must be a Sentinel's, so that an ordinary subscriber
+/// that lacks its password gets an error.
 fn may_subscribe(state: &Connection, args: Args<'_>, is_event: impl Fn(&[u8]) -> bool) -> bool {
     state.subscription_counts().iter().sum::<usize>() + args.len() - 1 <= SUBSCRIPTIONS_MAX
         && args.iter_from(1).all(|name| name.len() <= CHANNEL_NAME_MAX)

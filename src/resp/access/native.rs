@@ -1,7 +1,8 @@
-//! Checks a native client's frames. Each operation needs the permissions of the equivalent Redis command.
+//! Checks ACLs for native-protocol requests. Each operation needs the permissions of the equivalent Redis command.
 //!
-//! No node sees the whole of a staged (chunked) call, so a restricted user's permissions are added to the step that
-//! runs it, for the group to check. Each such user also has its own owner ID, and may not name another owner's chunks.
+//! A large command is uploaded in chunks, so it cannot be checked on arrival. Instead, a restricted user's permissions
+//! are attached to the request that runs it, and the group checks them. Chunks carry their user's owner ID, so that
+//! such a user cannot use another's chunks.
 
 use std::net::SocketAddr;
 
@@ -40,7 +41,7 @@ pub enum FrameDecision {
     /// The frame goes to the reactor.
     Allowed,
     /// The reactor receives this rewritten frame in place of the original.
-    Rewritten(AlignedBuf),
+    ForwardRewritten(AlignedBuf),
     /// The frame is rejected with this reply.
     Refused(Vec<u8>),
 }
@@ -74,7 +75,7 @@ impl NativeClient {
         now: Time,
     ) -> Result<FrameDecision, WireError> {
         if frame.kind == FrameKind::Backup {
-            return Ok(self.check_backup(acl, &BackupRequest::parse(frame)?, now));
+            return Ok(self.authorize_backup(acl, &BackupRequest::parse(frame)?, now));
         }
         let request = parse_request(frame)?;
         let denials = match request {
@@ -109,7 +110,7 @@ impl NativeClient {
         replies
     }
 
-    fn check_backup(&self, acl: &mut Acl, backup: &BackupRequest, now: Time) -> FrameDecision {
+    fn authorize_backup(&self, acl: &mut Acl, backup: &BackupRequest, now: Time) -> FrameDecision {
         let outcome = if self.users_freshness != Freshness::Current {
             Outcome::NotLeader
         } else if self.login.user().permits(CommandRequest::for_admin(), Some(KeyAccess::READ)) {
@@ -123,7 +124,7 @@ impl NativeClient {
 
     fn log_denial(&self, acl: &mut Acl, denial: AclViolation, now: Time) {
         let event = denial.into_event(self.login.user(), "native");
-        acl.log.add(event, format!("addr={}", self.address), now);
+        acl.denial_log.add(event, format!("addr={}", self.address), now);
     }
 
     /// If the ACL denies any command of a frame, logs the denial and returns a reply for each of its commands.
@@ -134,7 +135,7 @@ impl NativeClient {
         now: Time,
     ) -> Option<ReplyBuilder> {
         let user = Some(self.login.user()).filter(|_| !self.login.is_unrestricted())?;
-        let owner = owner_id(self.cipher.as_ref()?);
+        let owner = upload_owner_id(self.cipher.as_ref()?);
         let check = |operation: &Operation<'_>| check_operation(user, owner, operation);
         let denial = operations.clone().find_map(|operation| check(&operation).err())?;
         self.log_denial(acl, denial, now);
@@ -146,13 +147,14 @@ impl NativeClient {
         Some(answers)
     }
 
-    /// Rewrites a restricted user's request: decrypts its session ID, and marks its chunked commands as that user's.
+    /// Rewrites the request of a user with ACL restrictions: decrypts the session ID, and tags commands that are
+    /// uploaded in chunks with the user's owner ID.
     fn rewrite_request(&self, request: Request<'_>) -> Result<FrameDecision, WireError> {
         let Some(cipher) = &self.cipher else { return Ok(FrameDecision::Allowed) };
-        let (mut frame, user, owner) = (Vec::new(), self.login.user(), owner_id(cipher));
+        let (mut frame, user, owner) = (Vec::new(), self.login.user(), upload_owner_id(cipher));
         match request {
             Request::Write(batch) => {
-                let mut builder = rebuild_request(batch.operations(), user, owner)?;
+                let mut builder = reencode_request(batch.operations(), user, owner)?;
                 if batch.atomic {
                     builder.make_atomic();
                 }
@@ -161,13 +163,13 @@ impl NativeClient {
                 builder.encode_write(batch.request, batch.group, session, lowest, &mut frame);
             }
             Request::Read(batch) if batch.operations().any(|it| it.kind == OperationKind::Call) => {
-                let builder = rebuild_request(batch.operations(), user, owner)?;
+                let builder = reencode_request(batch.operations(), user, owner)?;
                 builder.encode_read(batch.request, batch.group, &mut frame);
             }
             Request::CloseSession { request, group, session } => {
                 encode_close_session(request, group, cipher.decrypt(group, session), &mut frame);
             }
-            // Drop the request's session owner. Otherwise a user could pose as a gateway and close that gateway's sessions.
+            // Strip `owner`, which names a gateway. Otherwise a user could pose as that gateway and close its sessions.
             Request::OpenSession { request, group, owner: Some(_) } => {
                 encode_open_session(request, group, &mut frame);
             }
@@ -175,7 +177,7 @@ impl NativeClient {
                 return Ok(FrameDecision::Allowed);
             }
         }
-        Ok(FrameDecision::Rewritten(AlignedBuf::copy_of(&frame)))
+        Ok(FrameDecision::ForwardRewritten(AlignedBuf::copy_of(&frame)))
     }
 }
 
@@ -192,14 +194,14 @@ fn reject_frame(
     FrameDecision::Refused(reply)
 }
 
-/// Returns the ID that marks the uploaded chunks of a restricted user's long commands as that user's own. It is unique
-/// to the user, and equal on every node.
-fn owner_id(cipher: &SessionCipher) -> Owner {
+/// Returns the owner ID attached to the chunks in which an ACL-restricted user uploads a large command. The ID is
+/// unique to the user, and the same on every node.
+fn upload_owner_id(cipher: &SessionCipher) -> Owner {
     (cipher.encrypt(GroupId(0), SessionId(0)).0 | 1).to_le_bytes()
 }
 
 /// Re-encodes a request. Patching in place is unsafe: in a crafted frame, the session ID could overlap a checked key.
-fn rebuild_request(
+fn reencode_request(
     operations: Operations<'_>,
     user: &User,
     owner: Owner,
@@ -241,9 +243,8 @@ fn check_operation(
         return if is_own { Ok(()) } else { Err(AclViolation::denied_command(args[0])) };
     }
     // Joining or leaving a lock queue needs no permission, because any command may have to wait for a lock.
-    if let Some(envelope::Envelope::LockRequest(
-        LockCall::QueueCommands(..) | LockCall::LeaveQueue(_),
-    )) = envelope::Envelope::read(&args)
+    if let Some(envelope::Envelope::LockRequest(call)) = envelope::Envelope::read(&args)
+        && matches!(call, LockCall::QueueUntilUnlocked(..) | LockCall::LeaveQueue(_))
     {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use sunstar_commands::rights::{Denial, Need, sort_pattern_error};
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_txn::envelope::Envelope;
 
-use crate::protocol::ONCE_INNER_INDEX;
+use crate::protocol::ONCE_COMMAND_ARG_INDEX;
 
 /// Commands of Redis 7.2 that rules may name although they are not served, so that existing rules can be kept.
 const UNSUPPORTED_COMMANDS: &str = "\
@@ -75,19 +75,18 @@ pub(crate) fn authorize(
                 ..AclViolation::from_missing_permission(need)
             },
         })?;
-    match args.get(ONCE_INNER_INDEX..) {
-        // `SWAPDB` has arguments but no keys, so `check_nested_call` would not accept it as a call.
-        Some(inner @ [name, ..])
-            if command.id == Id::ONCE && Id::SWAPDB.command().is_named(name) =>
-        {
+    match args.get(ONCE_COMMAND_ARG_INDEX..).filter(|_| command.id == Id::ONCE) {
+        // Authorize a `SWAPDB` inside `ONCE` directly, as `check_nested_call` rejects arguments without keys.
+        Some(inner @ [name, ..]) if Id::SWAPDB.command().is_named(name) => {
             authorize(user, Id::SWAPDB.command(), inner)
         }
-        Some(inner @ [_, ..]) if command.id == Id::ONCE => check_nested_call(user, inner),
+        Some(inner @ [_, ..]) => check_nested_call(user, inner),
         _ => Ok(()),
     }
 }
 
-/// Checks a call as groups execute it (`schema/values.md`). One that stands for no Redis command is rejected.
+/// Checks `user`'s permission for a command in the internal form that groups execute (`schema/values.md`). An internal
+/// command without a Redis equivalent is rejected.
 pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
     if let Some(Envelope::BlockingWait { call: call @ &[name, ..], .. }) = Envelope::read(args)
         && name != b"BLOCK"
@@ -105,7 +104,7 @@ pub(super) fn check_call(user: &User, args: &[&[u8]]) -> Result<(), AclViolation
     authorize(user, command.ok_or_else(|| AclViolation::denied_command(args[0]))?, args)
 }
 
-/// Rechecks the user's permissions for calls that the gateway built earlier, which may have a database prefix.
+/// Checks already encoded commands against the user's current ACL permissions, skipping any database prefix.
 pub(crate) fn recheck_calls<'a>(
     user: &User,
     calls: impl IntoIterator<Item = Vec<&'a [u8]>>,
@@ -142,7 +141,7 @@ pub(super) fn encode_permissions(user: &User) -> Vec<u8> {
             names.push(command.name.to_owned());
         }
         let mut patterns = [selector.key_rules(), selector.channel_rules()].concat();
-        // The permission encoding for scripts recognizes the all-keys pattern only in its short form, `~*`.
+        // Shorten `%RW~*` to the equivalent `~*`, the only form that scripts' ACL checks recognize as "all keys".
         if let Some(all) = patterns.iter_mut().find(|pattern| *pattern == b"%RW~*") {
             *all = b"~*".to_vec();
         }
@@ -159,9 +158,8 @@ fn check_transaction(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
     let malformed = || AclViolation::denied_command(b"exec");
     let (watched, calls) = parts.ok_or_else(malformed)?;
     check_watched_keys(user, watched)?;
-    calls
-        .iter()
-        .try_for_each(|call| check_nested_call(user, &arguments_of(call).ok_or_else(malformed)?))
+    let mut calls = calls.iter().map(|call| arguments_of(call).ok_or_else(malformed));
+    calls.try_for_each(|call| check_nested_call(user, &call?))
 }
 
 fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), AclViolation> {
@@ -171,9 +169,8 @@ fn check_watched_keys(user: &User, pairs: &[&[u8]]) -> Result<(), AclViolation> 
 
 /// Checks a call inside `EXEC` or `ONCE`. Commands that hold others do not nest, which bounds the recursion.
 fn check_nested_call(user: &User, args: &[&[u8]]) -> Result<(), AclViolation> {
-    if args[0].eq_ignore_ascii_case(b"BLOCK")
-        || [Id::EXEC, Id::ONCE].iter().any(|id| id.command().is_named(args[0]))
-    {
+    let is_named = |id: Id| id.command().is_named(args[0]);
+    if args[0].eq_ignore_ascii_case(b"BLOCK") || is_named(Id::EXEC) || is_named(Id::ONCE) {
         return Err(AclViolation::denied_command(args[0]));
     }
     check_call(user, args)

@@ -13,23 +13,28 @@ use sunstar_base::Micros;
 use sunstar_base::backoff::Backoff;
 use sunstar_base::call::call_of;
 
-use super::state::{PopDelivery, PushBack, PushBackAction, PushBackStep};
+use super::state::{PopPushBack, PoppedElementDelivery, PushBackAction, PushBackStep};
 use crate::connection::{Pending, PopReply, WaitOutcome};
 use crate::context::Context;
 use crate::protocol::Rope;
 
-/// How long the gateway waits for a blocking command's request to be answered, and tries to push elements back.
+/// The timeout for a blocking pop's request to its group, and for putting back elements whose client has left.
 pub(crate) const PUSH_BACK_TIMEOUT: Micros = Micros::from_secs(600);
 
 /// The backoff after a group rejects a request to push popped elements back.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(500, 4_000);
 
-impl PopDelivery {
-    /// Ends a wait that has no step in flight, and pushes back the elements that were popped for it.
-    pub(super) fn push_back(&mut self, cx: &mut Context, popped: PopReply, pending: Pending) {
-        let mut it = PushBack::new(popped, pending, cx.now);
-        if it.begin() {
-            self.submit_push_back(cx, it);
+impl PoppedElementDelivery {
+    /// Undoes a blocking pop by returning its elements to their key. None of its requests may be in flight.
+    pub(super) fn push_back_popped(
+        &mut self,
+        cx: &mut Context,
+        popped: PopReply,
+        pending: Pending,
+    ) {
+        let mut it = PopPushBack::new(popped, pending, cx.now);
+        if it.choose_first_request() {
+            self.send_push_back_request(cx, it);
         }
     }
 
@@ -38,12 +43,12 @@ impl PopDelivery {
         &mut self,
         cx: &mut Context,
         ticket: usize,
-        mut it: PushBack,
+        mut it: PopPushBack,
         progress: WaitOutcome,
     ) {
         cx.calls.client.hurry(ticket as u64, false);
-        match it.advance(progress) {
-            PushBackAction::SendStep => self.submit_push_back(cx, it),
+        match it.handle_outcome(progress) {
+            PushBackAction::SendNextRequest => self.send_push_back_request(cx, it),
             PushBackAction::Retry if cx.now.since(it.started_at) < PUSH_BACK_TIMEOUT => {
                 let due = cx.now + RETRY_BACKOFF.after_failing(cx.now.since(it.started_at));
                 let position = self.push_back_retries.partition_point(|(at, _)| *at <= due);
@@ -58,28 +63,30 @@ impl PopDelivery {
         }
     }
 
-    /// Retries the rejected steps whose backoff has elapsed.
+    /// Retries the rejected requests to put popped elements back, once their backoff has elapsed.
     pub(crate) fn retry_push_backs(&mut self, cx: &mut Context) {
         while let Some((_, it)) = self.push_back_retries.pop_front_if(|(at, _)| *at <= cx.now) {
-            self.submit_push_back(cx, it);
+            self.send_push_back_request(cx, it);
         }
     }
 
-    fn submit_push_back(&mut self, cx: &mut Context, it: PushBack) {
+    fn send_push_back_request(&mut self, cx: &mut Context, it: PopPushBack) {
         let wait = &it.reply.wait;
+        let block_call = |name| (wait.slot, Rope::from(wait.encode_block_subcommand(name)));
         let (slot, call) = match (it.step, it.calls.last()) {
-            (PushBackStep::Push, Some((slot, push))) => {
+            (PushBackStep::UndoPop, Some((slot, push))) => {
                 let mut call = Rope::from(call_of(["BLOCK", "PUSH", &wait.id]));
                 call.append(push);
                 (*slot, call)
             }
-            (PushBackStep::PlainPush, Some(push)) => push.clone(),
-            (PushBackStep::Return, _) => (wait.slot, wait.encode_block_step("RETURN").into()),
-            _ => (wait.slot, wait.encode_block_step("CANCEL").into()),
+            (PushBackStep::PushWithoutWaitId, Some(push)) => push.clone(),
+            (PushBackStep::ReturnElements, _) => block_call("RETURN"),
+            _ => block_call("CANCEL"),
         };
-        // This fails only if the blocking command's keys nearly fill a request, so that the group has rejected it too.
+        // Submitting fails only if the keys nearly fill a request. The group then rejected the blocking command too, so
+        // there is nothing to push back.
         let Ok(ticket) = cx.submit_call(slot, call, false) else { return };
         cx.put_in_flight(ticket, it.pending);
-        self.push_backs.insert(ticket, it);
+        self.push_backs_in_flight.insert(ticket, it);
     }
 }

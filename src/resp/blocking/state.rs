@@ -11,17 +11,17 @@ use crate::protocol::Rope;
 
 /// Popped elements that are on their way to a client, or back to their group.
 #[derive(Debug, Default)]
-pub(crate) struct PopDelivery {
+pub(crate) struct PoppedElementDelivery {
     /// Replies whose first byte was sent to test a half-closed client, each with the time to send the rest; earliest first.
     pub(super) half_close_probes: VecDeque<(Time, PopReply, Pending)>,
     /// The popped elements being pushed back for disconnected clients, by the ticket of the request in flight.
-    pub(crate) push_backs: BTreeMap<usize, PushBack>,
-    /// The popped elements that a group refused to take back, each with its retry time, earliest first.
-    pub(super) push_back_retries: VecDeque<(Time, PushBack)>,
+    pub(crate) push_backs_in_flight: BTreeMap<usize, PopPushBack>,
+    /// The refused attempts to return undelivered popped elements to their keys, with retry times, earliest first.
+    pub(super) push_back_retries: VecDeque<(Time, PopPushBack)>,
 }
 
-impl PopDelivery {
-    /// Returns the next time at which a half-closed client's reply is completed, or restoring popped elements is retried.
+impl PoppedElementDelivery {
+    /// Returns the next timer: to finish the reply to a half-closed client, or to retry pushing popped elements back.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let repeat = self.push_back_retries.front().map(|rest| rest.0);
         self.half_close_probes.front().map(|probe| probe.0).into_iter().chain(repeat).min()
@@ -30,12 +30,12 @@ impl PopDelivery {
 
 /// Popped elements that are being pushed back, because their client has disconnected.
 #[derive(Debug)]
-pub(crate) struct PushBack {
+pub(crate) struct PopPushBack {
     pub(super) reply: PopReply,
     /// The blocking command that the elements were popped for.
     pub(super) pending: Pending,
     pub(super) step: PushBackStep,
-    /// The calls that push the elements, last first.
+    /// The commands that push the popped elements back into their keys, in reverse order.
     pub(super) calls: Vec<(Slot, Rope)>,
     pub(super) started_at: Time,
 }
@@ -44,81 +44,75 @@ pub(crate) struct PushBack {
 pub(crate) enum PushBackStep {
     /// The blocking command's own request, sent before the client disconnected, is still in flight.
     PopInFlight,
-    Return,
-    Cancel,
-    Push,
-    PlainPush,
+    ReturnElements,
+    CancelBlockingPop,
+    UndoPop,
+    PushWithoutWaitId,
 }
 
 pub(crate) enum PushBackAction {
-    SendStep,
+    SendNextRequest,
     Retry,
     Done,
     Failed,
 }
 
-impl PushBack {
+impl PopPushBack {
     pub(super) const fn new(reply: PopReply, pending: Pending, started_at: Time) -> Self {
         Self { reply, pending, step: PushBackStep::PopInFlight, calls: Vec::new(), started_at }
     }
 
     /// Chooses the first request for pushing the popped elements back, and returns whether any is needed.
-    pub(super) fn begin(&mut self) -> bool {
+    pub(super) fn choose_first_request(&mut self) -> bool {
         if is_planted(PlantedBug::PoppedForNobody) {
-            self.step = PushBackStep::Cancel;
-        } else if self.reply.is_recorded {
-            self.step = PushBackStep::Return;
+            self.step = PushBackStep::CancelBlockingPop;
+        } else if self.reply.is_stored_in_group {
+            self.step = PushBackStep::ReturnElements;
         } else {
-            (self.step, self.calls) = (PushBackStep::Push, self.reply.undo_calls());
+            (self.step, self.calls) = (PushBackStep::UndoPop, self.reply.push_back_calls());
         }
-        self.reply.is_recorded || !self.calls.is_empty()
+        self.reply.is_stored_in_group || !self.calls.is_empty()
     }
 
-    pub(super) fn advance(&mut self, progress: WaitOutcome) -> PushBackAction {
+    pub(super) fn handle_outcome(&mut self, progress: WaitOutcome) -> PushBackAction {
+        use PushBackAction::{Done, Failed, Retry, SendNextRequest};
+        use PushBackStep::{
+            CancelBlockingPop, PopInFlight, PushWithoutWaitId, ReturnElements, UndoPop,
+        };
         let has_prefix = |text: &[u8]| matches!(&progress, WaitOutcome::Replied { reply, .. } if reply.starts_with(text));
         let (is_older, is_full, is_error) =
             (has_prefix(b"-ERR syntax"), has_prefix(b"-OOM"), has_prefix(b"-"));
         let popped = &mut self.reply;
         match (self.step, progress) {
-            (PushBackStep::PopInFlight, WaitOutcome::Waiting | WaitOutcome::UnknownOutcome) => {
-                popped.is_recorded = true;
+            (PopInFlight, WaitOutcome::Waiting | WaitOutcome::UnknownOutcome) => {
+                popped.is_stored_in_group = true;
             }
-            (PushBackStep::PopInFlight, WaitOutcome::Rejected(_)) => {}
+            (PopInFlight, WaitOutcome::Rejected(_)) => {}
             // A leader of an older release does not know the push-back request `RETURN`, and rejects it if memory is full.
-            (PushBackStep::Return, WaitOutcome::Rejected(Rejection::MemoryFull)) => {
-                return self.switch_step(PushBackStep::Cancel);
+            (ReturnElements, WaitOutcome::Rejected(Rejection::MemoryFull)) => {
+                return self.advance_to_step(CancelBlockingPop);
             }
-            (PushBackStep::Return, _) if is_older => return self.switch_step(PushBackStep::Cancel),
-            (PushBackStep::Push, _) if is_older => {
-                return self.switch_step(PushBackStep::PlainPush);
-            }
-            (_, WaitOutcome::Rejected(_)) => return PushBackAction::Retry,
-            (step, _) if is_full && step != PushBackStep::PopInFlight => {
-                return PushBackAction::Retry;
-            }
-            (PushBackStep::Push | PushBackStep::PlainPush, WaitOutcome::Replied { .. })
-                if !is_error =>
-            {
+            (ReturnElements, _) if is_older => return self.advance_to_step(CancelBlockingPop),
+            (UndoPop, _) if is_older => return self.advance_to_step(PushWithoutWaitId),
+            (_, WaitOutcome::Rejected(_)) => return Retry,
+            (step, _) if is_full && step != PopInFlight => return Retry,
+            (UndoPop | PushWithoutWaitId, WaitOutcome::Replied { .. }) if !is_error => {
                 self.calls.pop();
-                let is_last = self.calls.is_empty();
-                return if is_last { PushBackAction::Done } else { PushBackAction::SendStep };
+                return if self.calls.is_empty() { Done } else { SendNextRequest };
             }
-            (PushBackStep::Push | PushBackStep::PlainPush, _)
-            | (_, WaitOutcome::UnknownOutcome) => {
-                return PushBackAction::Failed;
-            }
+            (UndoPop | PushWithoutWaitId, _) | (_, WaitOutcome::UnknownOutcome) => return Failed,
             (_, WaitOutcome::Replied { reply, is_stored_in_group }) => {
-                (popped.reply, popped.is_recorded) = (reply, is_stored_in_group);
+                (popped.reply, popped.is_stored_in_group) = (reply, is_stored_in_group);
             }
             // The group's stored copy of the pop's reply has expired, so only the gateway still has the popped elements.
-            (_, WaitOutcome::RecordMissing) => popped.is_recorded = false,
-            (_, WaitOutcome::Cancelled | WaitOutcome::Waiting) => return PushBackAction::Done,
+            (_, WaitOutcome::WaiterUnknownToGroup) => popped.is_stored_in_group = false,
+            (_, WaitOutcome::Cancelled | WaitOutcome::Waiting) => return Done,
         }
-        if self.begin() { PushBackAction::SendStep } else { PushBackAction::Done }
+        if self.choose_first_request() { SendNextRequest } else { Done }
     }
 
-    const fn switch_step(&mut self, step: PushBackStep) -> PushBackAction {
+    const fn advance_to_step(&mut self, step: PushBackStep) -> PushBackAction {
         self.step = step;
-        PushBackAction::SendStep
+        PushBackAction::SendNextRequest
     }
 }

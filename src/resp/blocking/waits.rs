@@ -13,15 +13,15 @@
 //! retried, and one with an unknown outcome stays in flight. A wait that cannot go on ends with its connection, which
 //! every client survives.
 
-use sunstar_base::{ConnectionId, Micros, Slot, Time};
+use sunstar_base::{ConnectionId, Micros, Slot};
 use sunstar_client as client;
 use sunstar_commands::Command;
 
-use super::pop_delivery::release_wait_record;
-use super::state::{PopDelivery, PushBack};
+use super::pop_delivery::release_stored_pop_reply;
+use super::state::{PopPushBack, PoppedElementDelivery};
 use crate::connection::{
-    BlockedCommand, CancelReason, Connection, CrossGroupWait, GroupWait, OUTAGE_WAIT_MAX, Pending,
-    PopReply, ReplyMode, ReplyShape, SHORT_COMMAND_MAX, TIMEOUT_REPLY, WaitOutcome,
+    BlockedCommand, CancelReason, Connection, CrossGroupWait, OUTAGE_WAIT_MAX, Pending, PopReply,
+    ReplyMode, ReplyShape, SHORT_COMMAND_MAX, SingleGroupWait, TIMEOUT_REPLY, WaitOutcome,
 };
 use crate::context::Context;
 use crate::plan::AccessMode;
@@ -29,25 +29,25 @@ use crate::protocol::{Failure, Rope, SHUTDOWN_ERROR, Verdict, write_encoded};
 use crate::stats::Timing;
 use crate::tracking::KeyTracker;
 
-/// Submits a blocking command that was admitted as exclusive. `call` is that command, perhaps inside `ONCE`.
-/// `may_split`: the gateway takes the wait over if its keys move to different groups.
+/// Sends a blocking command, which must be its connection's only one in flight. `call` is its encoding, perhaps inside
+/// `ONCE`. With `allows_cross_group_wait`, the gateway takes over the waiting if the keys move to different groups.
 pub(crate) fn submit_blocking(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
     slot: Slot,
-    may_split: bool,
+    allows_cross_group_wait: bool,
     call: &Rope,
 ) -> Verdict {
-    // The command's group would answer with the same error.
+    // Reject an oversized command here already. The group that owns its keys would return the same error.
     if call.len() > SHORT_COMMAND_MAX {
         return cx.reject(state, command, "ERR the keys to wait for exceed 256 KiB");
     }
     let wait = new_wait(cx, state, slot, call);
-    begin_wait(cx, state, command, wait, may_split, None)
+    begin_wait(cx, state, command, wait, allows_cross_group_wait, None)
 }
 
-/// Like [`submit_blocking`], for a client blocked on several groups: joins one key's wait queue. `call` pops that key.
+/// Like [`submit_blocking`], for a client whose keys span groups: queues it on just the one key that `call` pops.
 pub(crate) fn wait_in_key_queue(
     cx: &mut Context,
     state: &mut Connection,
@@ -56,9 +56,8 @@ pub(crate) fn wait_in_key_queue(
     join_request: Vec<u8>,
     call: Vec<u8>,
 ) -> Verdict {
-    // Use an unrelated ID, so that cancelling this wait does not release the elements reserved for the client's other
-    // waits.
-    let wait = GroupWait { slot, id: new_wait_id(cx, state), command: call };
+    // Give this wait its own ID, or cancelling it would release the elements set aside for the client's other waits.
+    let wait = SingleGroupWait { slot, id: new_wait_id(cx, state), command: call };
     begin_wait(cx, state, command, wait, false, Some(join_request))
 }
 
@@ -66,38 +65,43 @@ fn begin_wait(
     cx: &mut Context,
     state: &mut Connection,
     command: &'static Command,
-    wait: GroupWait,
-    may_move_to_gateway: bool,
-    queue_join_request: Option<Vec<u8>>,
+    wait: SingleGroupWait,
+    allows_cross_group_wait: bool,
+    key_queue_join_request: Option<Vec<u8>>,
 ) -> Verdict {
     let cancel_reason = cx.is_stopping.then_some(CancelReason::Stopping);
     let mut blocked = BlockedCommand {
         wait,
-        step_ticket: 0,
+        request_ticket: 0,
         has_waited: false,
         oom_rejections: 0,
         cancel_reason,
-        may_move_to_gateway,
-        queue_join_request,
+        allows_cross_group_wait,
+        key_queue_join_request,
     };
-    if let Err(error) = submit_wait_step(cx, &mut blocked, state.input.has_ended) {
+    if let Err(error) = submit_blocking_request(cx, &mut blocked, state.input.has_ended) {
         return cx.reject(state, command, &format!("ERR {error}"));
     }
     let pending = state.begin_call(command, AccessMode::Exclusive.into(), ReplyShape::Ok, cx.now);
-    cx.put_in_flight(blocked.step_ticket, pending);
+    cx.put_in_flight(blocked.request_ticket, pending);
     state.blocking.single_group = Some(Box::new(blocked));
     Verdict::InFlight
 }
 
-/// Creates the `GroupWait` for the encoded blocking command `call`, with a new wait ID.
-pub(crate) fn new_wait(cx: &mut Context, state: &Connection, slot: Slot, call: &Rope) -> GroupWait {
-    // If the client is blocked on several groups, reuse its ID prefix, so this pop may take elements reserved for it.
+/// Creates the `SingleGroupWait` for the encoded blocking command `call`, with a new wait ID.
+pub(crate) fn new_wait(
+    cx: &mut Context,
+    state: &Connection,
+    slot: Slot,
+    call: &Rope,
+) -> SingleGroupWait {
+    // Elements are reserved for a client blocked on several groups by its wait ID, so start this pop's ID with that.
     let name = state.blocking.cross_group.as_ref().and_then(|it| it.id_and_start_time.as_ref());
     let id = match name {
         Some((name, _)) => format!("{name}/p{:x}", cx.random.u64(..)),
         None => new_wait_id(cx, state),
     };
-    GroupWait { slot, id, command: call.with_bytes(<[u8]>::to_vec) }
+    SingleGroupWait { slot, id, command: call.with_bytes(<[u8]>::to_vec) }
 }
 
 pub(crate) fn new_wait_id(cx: &mut Context, state: &Connection) -> String {
@@ -106,63 +110,64 @@ pub(crate) fn new_wait_id(cx: &mut Context, state: &Connection) -> String {
 
 /// Submits a blocking command's next request to its group. `has_ended`: the client's input has ended, so it may pop an
 /// element but not wait for one.
-fn submit_wait_step(
+fn submit_blocking_request(
     cx: &mut Context,
     blocked: &mut BlockedCommand,
     has_ended: bool,
 ) -> Result<(), client::CommandError> {
     let (call, slot) = (blocked.next_call(), blocked.wait.slot);
-    blocked.step_ticket = cx.submit_short_call(slot, &call, false)?;
-    cx.calls.client.hurry(blocked.step_ticket as u64, has_ended || blocked.cancel_reason.is_some());
+    blocked.request_ticket = cx.submit_short_call(slot, &call, false)?;
+    cx.calls
+        .client
+        .hurry(blocked.request_ticket as u64, has_ended || blocked.cancel_reason.is_some());
     Ok(())
 }
 
-impl PopDelivery {
+impl PoppedElementDelivery {
     /// Handles the outcome of a blocking command's step, and renews the wait or answers the command.
-    pub(crate) fn advance_blocked(
+    pub(crate) fn advance_blocking_command(
         &mut self,
         cx: &mut Context,
         tracker: &mut KeyTracker,
         pending: Pending,
         mut progress: WaitOutcome,
     ) {
+        use WaitOutcome::{Rejected, Replied};
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         let mut blocked = state.blocking.single_group.take().expect("the step is its own");
-        cx.calls.client.hurry(blocked.step_ticket as u64, false);
+        cx.calls.client.hurry(blocked.request_ticket as u64, false);
         if blocked.record_outcome(&progress) && !(state.input.has_ended && blocked.has_waited) {
-            submit_wait_step(cx, &mut blocked, state.input.has_ended)
+            submit_blocking_request(cx, &mut blocked, state.input.has_ended)
                 .expect("a call of this size was accepted before");
-            cx.put_in_flight(blocked.step_ticket, pending);
+            cx.put_in_flight(blocked.request_ticket, pending);
             state.blocking.single_group = Some(blocked);
             // The end of the client's input is noticed only if its socket is read.
             cx.outbox.runnable.extend(state.input.is_paused.then_some(state.id));
             return cx.connections.put_back(state);
         }
-        if blocked.is_queue_join_rejected(&progress) {
+        if blocked.is_out_of_key_queue(&progress) {
             let reply = TIMEOUT_REPLY.to_vec().into();
-            progress = WaitOutcome::Replied { reply, is_stored_in_group: false };
+            progress = Replied { reply, is_stored_in_group: false };
         }
-        if let WaitOutcome::Replied { reply, is_stored_in_group: is_recorded } = &progress
-            && let Some(request) = blocked.request_for_gateway_wait(reply)
+        if let Replied { ref reply, is_stored_in_group } = progress
+            && let Some(request) = blocked.command_for_cross_group_wait(reply)
         {
             restart_wait(&mut state, &pending, &request, blocked.has_waited);
-            let (reply, is_recorded) = (reply.clone(), *is_recorded);
-            release_wait_record(cx, &PopReply { wait: blocked.wait, reply, is_recorded });
+            let popped = PopReply { wait: blocked.wait, reply: reply.clone(), is_stored_in_group };
+            release_stored_pop_reply(cx, &popped);
             return resume_connection(cx, tracker, state);
         }
         // The time that a client was blocked counts neither as command latency nor towards its idle timeout.
-        let is_immediate = matches!(
-            progress,
-            WaitOutcome::Replied { is_stored_in_group: false, .. } | WaitOutcome::Rejected(_)
-        );
+        let is_immediate =
+            matches!(progress, Replied { is_stored_in_group: false, .. } | Rejected(_));
         let elapsed =
             cx.now.since(if is_immediate && !blocked.has_waited { pending.start } else { cx.now });
         state.client.last_active = cx.now;
         self.answer_blocked(cx, &mut state, pending, *blocked, progress);
-        if state.prefetch.is_none() {
+        if state.prefetched_data.is_none() {
             let timing = Timing { end: cx.wall_time(), elapsed };
-            cx.stats.record_completed(&mut state, pending.index, pending.command, timing);
+            cx.stats.record_completed(&mut state, pending.reply_position, pending.command, timing);
         }
         resume_connection(cx, tracker, state);
     }
@@ -176,7 +181,7 @@ impl PopDelivery {
         step: Pending,
     ) {
         let pending =
-            Pending { access: AccessMode::Exclusive.into(), shape: ReplyShape::Ok, ..step };
+            Pending { access: AccessMode::Exclusive.into(), reply_shape: ReplyShape::Ok, ..step };
         let mut state =
             cx.connections.take_out(pending.connection).expect("it has a command in flight");
         if popped.reply.is_empty() {
@@ -184,7 +189,7 @@ impl PopDelivery {
             state.warn_and_close(reason);
         }
         if state.is_closing {
-            self.abort_wait(cx, &mut state, pending, popped);
+            self.disconnect_blocked_client(cx, &mut state, pending, popped);
         } else {
             self.reply_to_blocked(cx, &mut state, pending, popped);
         }
@@ -199,30 +204,31 @@ impl PopDelivery {
         BlockedCommand { wait, has_waited, cancel_reason, .. }: BlockedCommand,
         progress: WaitOutcome,
     ) {
-        let mut popped = PopReply { wait, reply: Vec::new().into(), is_recorded: true };
+        use WaitOutcome::{Rejected, Replied, UnknownOutcome, WaiterUnknownToGroup, Waiting};
+        let mut popped = PopReply { wait, reply: Vec::new().into(), is_stored_in_group: true };
         let error = match progress {
-            WaitOutcome::Replied { reply, is_stored_in_group } => {
-                (popped.reply, popped.is_recorded) = (reply, is_stored_in_group);
+            Replied { reply, is_stored_in_group } => {
+                (popped.reply, popped.is_stored_in_group) = (reply, is_stored_in_group);
                 return self.reply_to_blocked(cx, state, pending, popped);
             }
-            WaitOutcome::Rejected(rejection) if !has_waited && !rejection.is_outage() => {
+            Rejected(rejection) if !has_waited && !rejection.is_outage() => {
                 Some(Failure::Rejected(rejection).to_string())
             }
-            WaitOutcome::Rejected(_) if has_waited => {
-                return self.abort_wait(cx, state, pending, popped);
+            Rejected(_) if has_waited => {
+                return self.disconnect_blocked_client(cx, state, pending, popped);
             }
-            WaitOutcome::Waiting | WaitOutcome::UnknownOutcome | WaitOutcome::RecordMissing => {
-                return self.abort_wait(cx, state, pending, popped);
+            Waiting | UnknownOutcome | WaiterUnknownToGroup => {
+                return self.disconnect_blocked_client(cx, state, pending, popped);
             }
             _ if matches!(cancel_reason, Some(CancelReason::Stopping) | None) => cx
                 .redirect(state, popped.wait.slot, AccessMode::Write)
                 .or_else(|| Some(SHUTDOWN_ERROR.to_owned())),
             _ => cancel_reason.and_then(CancelReason::error).map(str::to_owned),
         };
-        if let Some(prefetch) = &mut state.prefetch {
-            prefetch.is_answered = true;
+        if let Some(prefetch) = &mut state.prefetched_data {
+            prefetch.is_command_answered = true;
         }
-        state.complete(pending.index, pending.no_reply, |writer| match error {
+        state.complete(pending.reply_position, pending.no_reply, |writer| match error {
             Some(error) => writer.error(&error),
             None => writer.null_array(),
         });
@@ -235,43 +241,43 @@ impl PopDelivery {
         pending: Pending,
         popped: PopReply,
     ) {
-        if state.input.has_ended && popped.is_recorded {
-            return self.abort_wait(cx, state, pending, popped);
+        if state.input.has_ended && popped.is_stored_in_group {
+            return self.disconnect_blocked_client(cx, state, pending, popped);
         }
         let is_null = *popped.reply == *TIMEOUT_REPLY;
         // If an attempt at a cross-group pop finds its element gone, the command continues to wait.
-        let keeps_waiting = is_null && state.prefetch.is_some();
-        if let Some(prefetch) = &mut state.prefetch {
-            prefetch.is_answered = !keeps_waiting;
+        let keeps_waiting = is_null && state.prefetched_data.is_some();
+        if let Some(prefetch) = &mut state.prefetched_data {
+            prefetch.is_command_answered = !keeps_waiting;
         }
         if pending.no_reply || is_null || popped.reply.starts_with(b"-") {
-            state.complete(pending.index, pending.no_reply || keeps_waiting, |it| {
-                write_encoded(&popped.reply, it);
-            });
-            release_wait_record(cx, &popped);
+            let is_silent = pending.no_reply || keeps_waiting;
+            state
+                .complete(pending.reply_position, is_silent, |it| write_encoded(&popped.reply, it));
+            release_stored_pop_reply(cx, &popped);
         } else {
-            self.deliver_or_probe(cx, state, popped, pending);
+            self.deliver_popped_elements(cx, state, popped, pending);
         }
     }
 
     /// Ends a wait without a reply, and closes its connection. As in Redis, later pipelined commands do not run.
-    fn abort_wait(
+    fn disconnect_blocked_client(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
         pending: Pending,
         popped: PopReply,
     ) {
-        state.complete(pending.index, true, |_| {});
+        state.complete(pending.reply_position, true, |_| {});
         state.is_closing = true;
-        self.push_back(cx, popped, pending);
+        self.push_back_popped(cx, popped, pending);
     }
 
     /// Ends a client's wait because its input has ended. A command that has only just begun may still find an element.
     pub(crate) fn end_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
         let Some(blocked) = &state.blocking.single_group else { return };
-        let (ticket, awaits_element) = (blocked.step_ticket, state.awaits_element());
+        let (ticket, awaits_element) = (blocked.request_ticket, state.awaits_element());
         match cx.calls.client.withdraw(ticket as u64) {
             false if !awaits_element => cx.calls.client.hurry(ticket as u64, true),
             is_withdrawn => self.detach_wait(cx, connection, is_withdrawn),
@@ -279,36 +285,37 @@ impl PopDelivery {
     }
 
     /// Closes a connection without a reply to its blocking command, if it has one.
-    pub(crate) fn abandon_wait(&mut self, cx: &mut Context, connection: ConnectionId) {
+    pub(crate) fn close_blocked_connection(&mut self, cx: &mut Context, connection: ConnectionId) {
         let Some(state) = cx.connections.get(connection) else { return };
         let Some(blocked) = &state.blocking.single_group else { return };
-        let is_withdrawn = cx.calls.client.withdraw(blocked.step_ticket as u64);
+        let is_withdrawn = cx.calls.client.withdraw(blocked.request_ticket as u64);
         self.detach_wait(cx, connection, is_withdrawn);
     }
 
-    /// Detaches a blocking command from its closing connection, so that any popped elements are pushed back.
-    /// `is_withdrawn`: it has no request in flight, so its next one is sent before any later push.
+    /// Detaches a blocking command from its closing connection, and returns any element popped for it to its key.
+    /// `is_withdrawn`: no request is in flight, so the cleanup is sent at once, ahead of any later push.
     fn detach_wait(&mut self, cx: &mut Context, connection: ConnectionId, is_withdrawn: bool) {
         let end = cx.wall_time();
         let state = cx.connections.get_mut(connection).expect("found by the caller");
-        let BlockedCommand { wait, step_ticket, has_waited, .. } =
+        let BlockedCommand { wait, request_ticket, has_waited, .. } =
             *state.blocking.single_group.take().expect("it waits");
-        let pending = cx.calls.pending[step_ticket].expect("it has a step");
-        state.complete(pending.index, true, |_| {});
+        let pending = cx.calls.pending[request_ticket].expect("it has a step");
+        state.complete(pending.reply_position, true, |_| {});
         state.is_closing = true;
         let timing = Timing { end, elapsed: Micros(0) };
-        cx.stats.record_completed(state, pending.index, pending.command, timing);
-        cx.outbox.to_flush.push(connection);
-        let popped =
-            PopReply { wait, reply: Vec::new().into(), is_recorded: has_waited || is_withdrawn };
+        cx.stats.record_completed(state, pending.reply_position, pending.command, timing);
+        cx.outbox.connections_to_flush.push(connection);
+        let is_stored_in_group = has_waited || is_withdrawn;
+        let popped = PopReply { wait, reply: Vec::new().into(), is_stored_in_group };
         if is_withdrawn {
-            cx.calls.pending[step_ticket] = None;
-            cx.calls.free_tickets.push(step_ticket);
-            self.push_back(cx, popped, pending);
+            cx.calls.pending[request_ticket] = None;
+            cx.calls.free_tickets.push(request_ticket);
+            self.push_back_popped(cx, popped, pending);
         } else {
-            // Any popped elements are pushed back once the step in flight completes.
-            cx.calls.client.hurry(step_ticket as u64, true);
-            self.push_backs.insert(step_ticket, PushBack::new(popped, pending, cx.now));
+            // The request in flight may still pop elements, so wait for its result and then push them back.
+            cx.calls.client.hurry(request_ticket as u64, true);
+            self.push_backs_in_flight
+                .insert(request_ticket, PopPushBack::new(popped, pending, cx.now));
         }
     }
 
@@ -316,38 +323,38 @@ impl PopDelivery {
     pub(crate) fn abandon_overdue_waits(&mut self, cx: &mut Context) {
         let is_overdue = |state: &&Connection| {
             let Some(blocked) = &state.blocking.single_group else { return false };
-            let waited = cx.now.since(wait_start(cx, blocked));
+            let pending = cx.calls.pending[blocked.request_ticket];
+            let waited = cx.now.since(pending.map_or(cx.now, |it| it.start));
             let overtime = Micros(waited.0.saturating_sub(OUTAGE_WAIT_MAX.0));
             state.input.has_ended && waited > cx.settings.command_timeout
-                || overtime.0 > 0
-                    && blocked.wait.timeout().is_some_and(|timeout| overtime > timeout)
+                || overtime.0 > 0 && blocked.wait.timeout().is_some_and(|it| overtime > it)
         };
         let overdue: Vec<_> = cx.connections.iter().filter(is_overdue).map(|it| it.id).collect();
         for connection in overdue {
-            self.abandon_wait(cx, connection);
+            self.close_blocked_connection(cx, connection);
         }
     }
 
     /// Closes a connection, such as another client's, once its replies so far are sent.
     pub(crate) fn close_client(&mut self, cx: &mut Context, connection: ConnectionId) {
-        self.abandon_wait(cx, connection);
+        self.close_blocked_connection(cx, connection);
         if let Some(state) = cx.connections.get_mut(connection) {
             state.is_closing = true;
-            cx.outbox.to_flush.push(connection);
+            cx.outbox.connections_to_flush.push(connection);
         }
     }
 }
 
 /// Re-executes a blocking command whose keys have moved to different groups. It keeps its timeout.
 fn restart_wait(state: &mut Connection, pending: &Pending, request: &[u8], has_waited: bool) {
-    state.complete(pending.index, true, |_| {});
+    state.complete(pending.reply_position, true, |_| {});
     state.input.put_back(request);
-    state.prefetch = Some(Box::default());
+    state.prefetched_data = Some(Box::default());
     let wait =
         CrossGroupWait { started_at: pending.start, has_waited, ..CrossGroupWait::default() };
     state.blocking.cross_group = Some(Box::new(wait));
-    if pending.no_reply && state.replies.mode == ReplyMode::On {
-        state.replies.mode = ReplyMode::Skip;
+    if pending.no_reply && state.replies.client_reply_mode == ReplyMode::On {
+        state.replies.client_reply_mode = ReplyMode::Skip;
     }
 }
 
@@ -376,12 +383,8 @@ pub(crate) fn unblock(cx: &mut Context, connection: ConnectionId, cancel: Cancel
         return is_unblocked;
     };
     blocked.cancel_reason = Some(cancel);
-    cx.calls.client.hurry(blocked.step_ticket as u64, true);
+    cx.calls.client.hurry(blocked.request_ticket as u64, true);
     true
-}
-
-fn wait_start(cx: &Context, blocked: &BlockedCommand) -> Time {
-    cx.calls.pending[blocked.step_ticket].map_or(cx.now, |pending| pending.start)
 }
 
 /// Cancels the wait of the client with this ID, or of all; returns how many there were.

@@ -114,7 +114,7 @@ pub(super) fn genpass(gateway: &mut Gateway, state: &mut Connection, args: Args<
 
 /// Submits an edit of the cluster's users, and replies once it has taken effect.
 pub(super) fn edit_users(gateway: &mut Gateway, state: &mut Connection, edit: Edit) -> Handled {
-    gateway.acl.await_current_users(&mut gateway.cx, state, state.command())?;
+    gateway.acl.delay_while_acl_is_stale(&mut gateway.cx, state, state.command())?;
     let counts = matches!(edit, Edit::DeleteUsers(_));
     let query = CoreQuery::EditUsers(Box::new((state.audit_identity(), edit)));
     Ok(gateway.query_all_cores(state, query, move |_, parts, writer| match &parts[0] {

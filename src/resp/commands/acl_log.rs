@@ -24,7 +24,7 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     Ok(gateway.query_all_cores(state, CoreQuery::AclLog, move |cx, parts, writer| {
         // As in Redis, a lowered limit drops entries only when the next entry is added.
         let (mut entries, mut kept) =
-            (Vec::new(), cx.stats.parameters.get_usize(Parameter::AclLogMax));
+            (Vec::new(), cx.stats.node_parameters.get_usize(Parameter::AclLogMax));
         for part in parts {
             if let CoreReply::AclLog(own) = part {
                 kept = kept.max(own.len());
@@ -33,11 +33,11 @@ pub(super) fn log(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
         }
         entries.cold_sort_by_key(|entry| Reverse(entry.updated_at));
         entries.truncate(usize::try_from(count).unwrap_or(0).min(kept));
-        writer.list(&entries, |entry, writer| describe_refusal(cx, entry, writer));
+        writer.list(&entries, |entry, writer| describe_denial(cx, entry, writer));
     }))
 }
 
-fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
+fn describe_denial(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     let event = &entry.event;
     writer.map(10);
     writer.field("count").integer(entry.count.cast_signed());
@@ -48,7 +48,7 @@ fn describe_refusal(cx: &Context, entry: &LogEntry, writer: &mut Writer<'_>) {
     let age = cx.now.since(entry.updated_at).0 / 1_000;
     writer.field("age-seconds").double(&format!("{}.{:03}", age / 1_000, age % 1_000));
     writer.text_field("client-info", &entry.client);
-    let date = |time: Time| ((cx.settings.wall_offset + time.0) / 1_000).cast_signed();
+    let date = |time: Time| ((cx.settings.wall_clock_offset_us + time.0) / 1_000).cast_signed();
     writer.field("entry-id").integer(entry.id.cast_signed());
     writer.field("timestamp-created").integer(date(entry.created_at));
     writer.field("timestamp-last-updated").integer(date(entry.updated_at));

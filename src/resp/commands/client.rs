@@ -54,21 +54,22 @@ pub(super) fn parse_on_off(args: Args<'_>) -> Result<bool, &'static str> {
 
 /// `CLIENT NO-EVICT`. No client is evicted here, so the flag only shows in `CLIENT LIST`.
 pub(super) fn no_evict(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    state.modes.no_evict = parse_on_off(args)?;
+    state.client_modes.no_evict = parse_on_off(args)?;
     Ok(state.reply_ok())
 }
 
 pub(super) fn no_touch(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    state.modes.no_touch = parse_on_off(args)?;
+    state.client_modes.no_touch = parse_on_off(args)?;
     Ok(state.reply_ok())
 }
 
 pub(super) fn reply(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     if args.is_word(2, "skip") {
-        state.replies.skips_next = state.replies.mode != ReplyMode::Off;
+        state.replies.skips_next = state.replies.client_reply_mode != ReplyMode::Off;
         return Ok(Verdict::Done);
     }
-    state.replies.mode = if parse_on_off(args)? { ReplyMode::On } else { ReplyMode::Off };
+    state.replies.client_reply_mode =
+        if parse_on_off(args)? { ReplyMode::On } else { ReplyMode::Off };
     Ok(state.reply_ok())
 }
 

@@ -7,7 +7,7 @@ use sunstar_acl::Users;
 use sunstar_wire::pubsub::{PubSubReply, Request};
 
 use crate::blocking::unblock_clients;
-use crate::connection::{CancelReason, Connection, Filter};
+use crate::connection::{CancelReason, ClientFilter, Connection};
 use crate::context::{CoreQuery, CoreReply};
 use crate::gateway::Gateway;
 use crate::protocol::{Args, Handled, Verdict};
@@ -29,13 +29,13 @@ pub(super) fn run_client_query(
         CoreQuery::ListClients(_) => (ReplyFormat::ClientList, true),
         // A `KILL` that names no particular client stays on this node, which the operator may mean to drain.
         CoreQuery::Kill(filter) if args.len() == 3 => {
-            (ReplyFormat::ClientKill, filter.has_id_or_address())
+            (ReplyFormat::ClientKillByAddress, filter.has_id_or_address())
         }
         CoreQuery::Kill(filter) => (ReplyFormat::Count, filter.has_id_or_address()),
         _ => (ReplyFormat::Count, true),
     };
     let cx = &gateway.cx;
-    let can_query_other_nodes = cx.view.map.nodes.len() > 1 && cx.rules.lists_all_clients();
+    let can_query_other_nodes = cx.topology.map.nodes.len() > 1 && cx.rules.lists_all_clients();
     if is_global && state.mode().proxies() && can_query_other_nodes {
         let batch = Request::Command(state.client.id, &args.to_request()).into();
         return Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format));
@@ -43,7 +43,7 @@ pub(super) fn run_client_query(
     Ok(gateway.query_all_cores(state, query, move |_, parts, writer| {
         let mut sum = PubSubReply::default();
         for part in parts {
-            if let CoreReply::Clients(answer) = part {
+            if let CoreReply::MatchedClients(answer) = part {
                 sum.add(answer);
             }
         }
@@ -53,13 +53,13 @@ pub(super) fn run_client_query(
 
 fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, String> {
     if args.is_word(1, "list") {
-        return Filter::parse(args, me, users).map(CoreQuery::ListClients);
+        return ClientFilter::parse(args, me, users).map(CoreQuery::ListClients);
     }
     if args.is_word(1, "kill") && args.len() == 3 {
-        return Ok(CoreQuery::Kill(Filter::from_address(&args.text(2))));
+        return Ok(CoreQuery::Kill(ClientFilter::from_address(&args.text(2))));
     }
     if args.is_word(1, "kill") {
-        return Filter::parse(args, me, users).map(CoreQuery::Kill);
+        return ClientFilter::parse(args, me, users).map(CoreQuery::Kill);
     }
     args.check_max_count(4)?;
     if args.len() == 4 && !args.is_word(3, "timeout") && !args.is_word(3, "error") {
@@ -69,7 +69,8 @@ fn parse_query(args: Args<'_>, me: u64, users: &Users) -> Result<CoreQuery, Stri
     Ok(CoreQuery::Unblock(args.integer(2)?.cast_unsigned(), cancel))
 }
 
-/// Executes a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. The node of client `me` has authorized it.
+/// Runs a forwarded `CLIENT LIST`, `KILL` or `UNBLOCK` on this core. `me` is the ID of the calling client, whose own
+/// node has already checked its permissions.
 pub(super) fn serve_client_query(gateway: &mut Gateway, me: u64, args: Args<'_>) -> PubSubReply {
     let query = parse_query(args, me, gateway.acl.acl().users()).ok();
     query.map_or_else(PubSubReply::default, |it| handle_client_request(gateway, &it))
@@ -82,15 +83,13 @@ pub(crate) fn handle_client_request(gateway: &mut Gateway, query: &CoreQuery) ->
     match query {
         CoreQuery::ListClients(filter) => {
             let selected = cx.connections.iter().filter(|it| filter.matches(it, now));
-            let lines = selected.map(|it| {
-                [&it.client.id.to_be_bytes(), it.client_list_line(now).as_bytes()].concat()
-            });
-            answer.names = lines.collect();
+            let lines = selected.map(|it| (it.client.id.to_be_bytes(), it.client_list_line(now)));
+            answer.names = lines.map(|(id, line)| [&id[..], line.as_bytes()].concat()).collect();
         }
         CoreQuery::Kill(filter) => {
             let selected = cx.connections.iter().filter(|it| filter.matches(it, now));
             for client in selected.map(|it| it.id).collect::<Vec<_>>() {
-                gateway.pops.close_client(cx, client);
+                gateway.pop_delivery.close_client(cx, client);
                 count += 1;
             }
         }

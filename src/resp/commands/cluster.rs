@@ -32,7 +32,7 @@ fn cluster_reply(
     if state.mode().proxies() {
         return state.fail(CLUSTER_DISABLED);
     }
-    state.reply(|writer| write(&gateway.cx.view, writer))
+    state.reply(|writer| write(&gateway.cx.topology, writer))
 }
 
 /// `ASKING` does nothing, because a migrating slot is never served by two nodes at once.
@@ -41,12 +41,12 @@ pub(super) fn asking(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
 }
 
 pub(super) fn read_only(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.modes.read_only = !state.mode().proxies();
+    state.client_modes.read_only = !state.mode().proxies();
     cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
 pub(super) fn read_write(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    state.modes.read_only = false;
+    state.client_modes.read_only = false;
     cluster_reply(gateway, state, |_, writer| writer.ok())
 }
 
@@ -130,8 +130,8 @@ impl TopologyView {
         let info = self.map.group(group);
         let members = self.members(group);
         let is_master = |node| shards.masters.contains_key(&node);
-        // redis-py treats a `MOVED` to a replica as a failover, and stops sending keys to the old master. So the
-        // group's preferred leader is not listed as a replica if the current master also leads another group.
+        // If the master also leads another group, hide the preferred leader from the replicas. When it takes over,
+        // redis-py would take a `MOVED` to a replica for a failover, and stop using the old master for both groups.
         let keeps_another = primary.is_some_and(|node| shards.masters[&node] > 1);
         let successor = info.filter(|_| keeps_another).map(|group| group.preferred_leader);
         let others =
@@ -142,7 +142,7 @@ impl TopologyView {
 }
 
 pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.mode().proxies() && !gateway.cx.view.knows_all_masters() {
+    if !state.mode().proxies() && !gateway.cx.topology.knows_all_masters() {
         return state.fail(INCOMPLETE_MAP);
     }
     let listener = state.client.listener.index;
@@ -166,7 +166,7 @@ pub(super) fn slots(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 }
 
 pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    if !state.mode().proxies() && !gateway.cx.view.knows_all_masters() {
+    if !state.mode().proxies() && !gateway.cx.topology.knows_all_masters() {
         return state.fail(INCOMPLETE_MAP);
     }
     let listener = state.client.listener.index;
@@ -177,13 +177,13 @@ pub(super) fn shards(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>)
             writer.map(2);
             writer.field("slots").list(bounds, |slot, writer| writer.integer(slot.into()));
             writer.field("nodes").list(view.advertised_members(group, &shards), |node, writer| {
-                shard_node(view, group, node, listener, writer);
+                write_cluster_shards_node(view, group, node, listener, writer);
             });
         });
     })
 }
 
-fn shard_node(
+fn write_cluster_shards_node(
     view: &TopologyView,
     group: GroupId,
     node: NodeId,
@@ -206,9 +206,8 @@ pub(super) fn nodes(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
     let listener = state.client.listener.index;
     cluster_reply(gateway, state, |view, writer| {
         let mut slots = view.slots_by_node();
-        let lines = view.map.nodes.iter().map(|node| {
-            node_line(view, node.id, slots.remove(&node.id).unwrap_or_default(), listener)
-        });
+        let line = |id| node_line(view, id, slots.remove(&id).unwrap_or_default(), listener);
+        let lines = view.map.nodes.iter().map(|node| node.id).map(line);
         writer.verbatim(&lines.collect::<String>());
     })
 }
@@ -233,7 +232,7 @@ pub(super) fn node_report(
     state: &mut Connection,
     args: Args<'_>,
 ) -> Verdict {
-    let (view, name) = (&gateway.cx.view, args.text(2));
+    let (view, name) = (&gateway.cx.topology, args.text(2));
     if !state.mode().proxies() && view.map.nodes.iter().all(|node| view.node_name(node.id) != name)
     {
         return state.fail(&format!("ERR Unknown node {name}"));
@@ -246,11 +245,11 @@ pub(super) fn node_report(
 
 /// `CLUSTER LINKS` lists the failure detector's connections to the nodes that are up, with empty buffers.
 pub(super) fn links(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let wall_offset = gateway.cx.settings.wall_offset;
+    let wall_offset = gateway.cx.settings.wall_clock_offset_us;
     cluster_reply(gateway, state, |view, writer| {
         let up = view.nodes.iter().filter(|&(&node, known)| known.is_up && node != view.node);
         writer.list(up, |(&node, known), writer| {
-            let since = (wall_offset + known.since.0) / 1_000;
+            let since = (wall_offset + known.up_changed_at.0) / 1_000;
             writer.map(6);
             writer.text_field("direction", "to");
             writer.text_field("node", view.node_name(node));

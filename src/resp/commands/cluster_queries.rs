@@ -1,7 +1,7 @@
-//! Commands that the brokers of Pub/Sub carry to every gateway of the cluster (`schema/pubsub.md`, request 7).
+//! Cluster-wide commands, which reach every gateway over the Pub/Sub transport (`schema/pubsub.md`, request 7).
 //!
-//! Releases before cluster version 6 treat each as a form of `CLIENT`. So the other commands use words that `CLIENT`
-//! does not accept.
+//! Releases before cluster version 6 parse every such request as a `CLIENT` subcommand. So other commands are given
+//! names that `CLIENT` rejects, which keeps old nodes from misreading them.
 
 use sunstar_wire::pubsub::{Batch, PubSubReply, Request};
 use sunstar_wire::resp::RequestParser;
@@ -11,11 +11,11 @@ use super::script_kill::serve_script_kill;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::node::NodeStats;
-use crate::protocol::{Args, IN_PLACE_LIMITS, encode_request};
+use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, encode_request};
 use crate::pubsub::FanoutBudget;
 
 /// Answers each request of a batch from the broker. `stats` returns this core's current statistics.
-pub(crate) fn serve_broker_batch(
+pub(crate) fn answer_pubsub_broker_batch(
     gateway: &mut Gateway,
     batch: &Batch,
     stats: &dyn Fn() -> NodeStats,
@@ -36,7 +36,7 @@ fn execute_forwarded(
     stats: &dyn Fn() -> NodeStats,
 ) -> PubSubReply {
     let mut parser = RequestParser::default();
-    let is_whole = parser.step(command, &IN_PLACE_LIMITS).is_ok();
+    let is_whole = parser.step(command, &IN_PLACE_PARSER_LIMITS).is_ok();
     let args = Args::new(&parser, command);
     if !is_whole || args.len() < 2 {
         PubSubReply::default()
@@ -56,7 +56,7 @@ fn execute_forwarded(
 }
 
 /// Sends names of masters to all gateways, because a client asks one Sentinel for its master, and may listen to any other.
-pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
+pub(super) fn broadcast_sentinel_masters(gateway: &mut Gateway, names: &[String]) {
     if names.is_empty() || !gateway.cx.rules.lists_all_clients() {
         return;
     }
@@ -67,11 +67,11 @@ pub(super) fn share_master_names(gateway: &mut Gateway, names: &[String]) {
     gateway.pubsub.broadcast(&mut gateway.cx, batch);
 }
 
-/// Adds a cluster-wide key count to the all-cores request that was just queued, unless this node leads all slots.
+/// Makes the `INFO` request that was just queued count other nodes' keys too, unless this node leads all slots.
 ///
 /// A node that is loading or partitioned counts only its own keys, so that `INFO` reports that state at once.
 pub(super) fn count_all_keys(gateway: &mut Gateway, caller: u64) {
-    let (cx, view) = (&gateway.cx, &gateway.cx.view);
+    let (cx, view) = (&gateway.cx, &gateway.cx.topology);
     // In a group with several leaders, only the first leader counts the keys.
     let is_here = |group| {
         view.leader(group) == Some(view.node) && view.map.lanes_of(group).all(|it| it == group)
@@ -83,14 +83,14 @@ pub(super) fn count_all_keys(gateway: &mut Gateway, caller: u64) {
         && !view.map.ranges().into_iter().all(|(_, _, group)| is_here(group))
     {
         let batch = Request::Command(caller, &encode_request(["INFO", "KEYSPACE"])).into();
-        gateway.pubsub.query_cluster_first(&mut gateway.cx, &mut gateway.broadcasts, batch);
+        gateway.pubsub.query_cluster_before_cores(&mut gateway.cx, &mut gateway.broadcasts, batch);
     }
 }
 
 /// Encodes this core's key counts. The node and core IDs come first, because responses are merged as sets.
 fn encode_key_counts(cx: &Context, stats: &NodeStats) -> Vec<u8> {
-    let origin = [cx.view.node.0, cx.settings.core.into()];
-    let totals = [stats.keys, stats.expiring_keys, stats.ttl_sum_ms];
+    let origin = [cx.topology.node.0, cx.settings.core.into()];
+    let totals = [stats.key_count, stats.expiring_keys, stats.ttl_sum_ms];
     let databases = stats.keys_by_database.into_iter().flat_map(<[u64; 2]>::from);
     origin.into_iter().chain(totals).chain(databases).flat_map(u64::to_le_bytes).collect()
 }
@@ -101,10 +101,10 @@ pub(super) fn sum_key_counts(answer: &PubSubReply) -> NodeStats {
     for name in &answer.names {
         let mut numbers = name.as_chunks().0.iter().skip(2).map(|it| u64::from_le_bytes(*it));
         let mut next = || numbers.next().unwrap_or(0);
-        let (keys, expiring_keys, ttl_sum_ms) = (next(), next(), next());
+        let (key_count, expiring_keys, ttl_sum_ms) = (next(), next(), next());
         let keys_by_database = std::array::from_fn(|_| (next(), next()));
         let rest = NodeStats::default();
-        sum.add(&NodeStats { keys, expiring_keys, keys_by_database, ttl_sum_ms, ..rest });
+        sum.add(&NodeStats { key_count, expiring_keys, keys_by_database, ttl_sum_ms, ..rest });
     }
     sum
 }

@@ -1,6 +1,6 @@
 //! `COMMAND`: describes the commands in the command table.
 
-use sunstar_commands::{Categories, Command, KeySpec, Search};
+use sunstar_commands::{Categories, Command, KeySearchMethod, KeySpec};
 use sunstar_wire::resp::Writer;
 
 use super::synopsis::write_arguments;
@@ -57,7 +57,7 @@ fn describe_command(command: &'static Command, writer: &mut Writer<'_>) {
 
 /// Returns the legacy key range that older clients use: first, last and step. Zeros if there are no keys.
 fn key_range(specs: &[KeySpec]) -> [i32; 3] {
-    let all = specs.iter().filter(|keys| keys.search == Search::Range);
+    let all = specs.iter().filter(|keys| keys.search == KeySearchMethod::FixedArgumentRange);
     let Some(first) = all.clone().map(|keys| keys.first).min() else { return [0; 3] };
     // A negative position counts from the end, and so sorts after every positive one.
     let last = all.map(|keys| keys.last).max_by_key(|last| last.cast_unsigned());
@@ -71,12 +71,13 @@ fn write_key_specs(specs: &[KeySpec], notes: Option<&str>, writer: &mut Writer<'
         if let Some(notes) = notes {
             writer.text_field("notes", notes);
         }
-        writer.field("flags").flags(keys.access.names());
+        writer.field("flags").flags(keys.access.flag_names());
         write_key_search(keys, writer);
     }
 }
 
 fn write_key_search(keys: &KeySpec, writer: &mut Writer<'_>) {
+    use KeySearchMethod::{FixedArgumentRange, NumKeysArgument};
     let mut step = |name, kind, keyword: Option<&str>, numbers: &[(&str, i32)]| {
         writer.field(name).map(2);
         writer.text_field("type", kind);
@@ -89,20 +90,20 @@ fn write_key_search(keys: &KeySpec, writer: &mut Writer<'_>) {
         }
     };
     let (kind, keyword, numbers): (_, _, &[_]) = match keys.search {
-        Search::Range | Search::Counted => ("index", None, &[("index", keys.first)]),
-        Search::Keyword(word) => ("keyword", Some(word), &[("startfrom", keys.first)]),
-        Search::Streams => ("keyword", Some("STREAMS"), &[("startfrom", keys.first)]),
-        Search::SortPatterns | Search::SortStore => ("unknown", None, &[]),
+        FixedArgumentRange | NumKeysArgument => ("index", None, &[("index", keys.first)]),
+        KeySearchMethod::Keyword(word) => ("keyword", Some(word), &[("startfrom", keys.first)]),
+        KeySearchMethod::Streams => ("keyword", Some("STREAMS"), &[("startfrom", keys.first)]),
+        KeySearchMethod::SortPatterns | KeySearchMethod::SortStore => ("unknown", None, &[]),
     };
     step("begin_search", kind, keyword, numbers);
     let last = if keys.last < 0 { keys.last } else { keys.last - keys.first };
     let (kind, numbers): (_, &[_]) = match keys.search {
-        Search::Range | Search::Keyword(_) => {
+        FixedArgumentRange | KeySearchMethod::Keyword(_) => {
             ("range", &[("lastkey", last), ("keystep", keys.step), ("limit", 0)])
         }
-        Search::Streams => ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
-        Search::Counted => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", keys.step)]),
-        Search::SortPatterns | Search::SortStore => ("unknown", &[]),
+        KeySearchMethod::Streams => ("range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
+        NumKeysArgument => ("keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", keys.step)]),
+        KeySearchMethod::SortPatterns | KeySearchMethod::SortStore => ("unknown", &[]),
     };
     step("find_keys", kind, None, numbers);
 }
@@ -117,11 +118,11 @@ pub(super) fn docs(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> H
 fn write_docs(all: &[&Command], writer: &mut Writer<'_>) {
     writer.map(all.len());
     for &command in all {
-        let Command { name, summary, since, group, .. } = *command;
+        let Command { name, summary, since_redis_version, group, .. } = *command;
         let (has_arguments, is_container) = (!command.synopsis.is_empty(), command.is_container());
         writer.field(name).map(3 + usize::from(has_arguments) + usize::from(is_container));
         writer.text_field("summary", summary);
-        writer.text_field("since", since);
+        writer.text_field("since", since_redis_version);
         writer.text_field("group", group);
         if has_arguments {
             write_arguments(command, writer.field("arguments"));

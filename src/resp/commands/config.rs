@@ -10,7 +10,9 @@ use sunstar_wire::pubsub::KeyspaceEventsConfig;
 use tracing::level_filters::LevelFilter;
 
 use super::acl::edit_users;
-use super::config_table::{ConfigChanges, Setting, by_name, invalid_settings, settings, value_of};
+use super::config_table::{
+    ConfigChanges, Setting, all_settings, by_name, invalid_settings, value_of,
+};
 use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
@@ -42,26 +44,26 @@ pub(super) fn set(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>)
     if password.is_some_and(|at| !is_open || !args.at(at + 1).is_empty()) {
         return set_password(gateway, state, args);
     }
-    let ConfigChanges { parameters, cluster_settings } =
+    let ConfigChanges { node_parameters, cluster_settings } =
         parse_changes(gateway, state.client.listener, args)?;
-    let query = set_query(gateway, parameters, true);
-    if !stores_settings(gateway) {
-        set_without_storing(gateway, state, &cluster_settings, query)
+    let query = config_set_query(gateway, node_parameters, true);
+    if !cluster_stores_settings(gateway) {
+        config_set_before_version_5(gateway, state, &cluster_settings, query)
     } else if password.is_some() {
         store_and_broadcast(gateway, state, Edit::NoPassword(cluster_settings), query)
     } else if cluster_settings.is_empty() {
         Ok(gateway.broadcast(state, query))
     } else {
-        store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), query)
+        store_and_broadcast(gateway, state, Edit::ConfigSet(cluster_settings), query)
     }
 }
 
-/// Whether the cluster stores settings. A node may have stored ones before it has learnt the cluster's version.
-fn stores_settings(gateway: &Gateway) -> bool {
-    gateway.cx.rules.has_settings() || !gateway.cx.stored.is_empty()
+/// Whether the cluster can persist `CONFIG` settings. Having some proves it, even before its version is known.
+fn cluster_stores_settings(gateway: &Gateway) -> bool {
+    gateway.cx.rules.has_settings() || !gateway.cx.cluster_settings.is_empty()
 }
 
-/// Stores an edit in the cluster, and then broadcasts `query` to this node's cores.
+/// Stores a change of cluster-wide settings, and then broadcasts `query` to this node's cores.
 fn store_and_broadcast(
     gateway: &mut Gateway,
     state: &mut Connection,
@@ -73,9 +75,9 @@ fn store_and_broadcast(
     Ok(status)
 }
 
-/// `CONFIG SET` before cluster version 5: keyspace event classes are passed between nodes, and the other cluster-wide
-/// settings keep their defaults.
-fn set_without_storing(
+/// `CONFIG SET` before cluster version 5, which cannot store cluster-wide settings. `notify-keyspace-events` is sent to
+/// the other nodes instead, and changes to other such settings are rejected.
+fn config_set_before_version_5(
     gateway: &mut Gateway,
     state: &mut Connection,
     named: &ClusterSettings,
@@ -85,7 +87,7 @@ fn set_without_storing(
         let present = || value_of(gateway, state.client.listener, setting);
         *name != KEYSPACE_EVENTS && named.get(name).is_some_and(|value| value != present())
     };
-    if settings().any(differs) {
+    if all_settings().any(differs) {
         return Err(VERSION_TOO_OLD.into());
     }
     let status = gateway.broadcast(state, query);
@@ -96,9 +98,14 @@ fn set_without_storing(
     Ok(status)
 }
 
-fn set_query(gateway: &Gateway, parameters: Vec<(Parameter, i64)>, is_local: bool) -> CoreQuery {
-    let stamp = new_change_time(gateway);
-    let assign = |(parameter, value)| ParameterChange { parameter, value, stamp, is_local };
+fn config_set_query(
+    gateway: &Gateway,
+    parameters: Vec<(Parameter, i64)>,
+    is_node_local: bool,
+) -> CoreQuery {
+    let changed_at = new_change_time(gateway);
+    let assign =
+        |(parameter, value)| ParameterChange { parameter, value, changed_at, is_node_local };
     CoreQuery::SetConfig(parameters.into_iter().map(assign).collect())
 }
 
@@ -150,36 +157,39 @@ pub(super) fn config_rewrite(
     state: &mut Connection,
     _: Args<'_>,
 ) -> Handled {
-    let ConfigChanges { mut parameters, mut cluster_settings } = ConfigChanges::default();
-    for setting @ (name, kind) in settings().filter(|(_, kind)| kind.is_set_locally(gateway)) {
+    let ConfigChanges { mut node_parameters, mut cluster_settings } = ConfigChanges::default();
+    let overridden = all_settings().filter(|(_, kind)| kind.is_node_local(gateway));
+    for setting @ (name, kind) in overridden {
         let value = value_of(gateway, state.client.listener, setting);
-        parameters.extend(kind.parameters(&value).unwrap_or_default());
+        node_parameters.extend(kind.parse_parameters(&value).unwrap_or_default());
         cluster_settings.set(name, &value);
     }
     let has_settings = !cluster_settings.is_empty() || gateway.pubsub.notifications.classes != 0;
-    if has_settings && !stores_settings(gateway) {
+    if has_settings && !cluster_stores_settings(gateway) {
         return Err(VERSION_TOO_OLD.into());
     }
     if cluster_settings.is_empty() {
         return Ok(state.reply_ok());
     }
-    let query = set_query(gateway, parameters, false);
-    store_and_broadcast(gateway, state, Edit::Configure(cluster_settings), query)
+    let query = config_set_query(gateway, node_parameters, false);
+    store_and_broadcast(gateway, state, Edit::ConfigSet(cluster_settings), query)
 }
 
-/// Applies this version of the cluster's settings. A stored value overrides a node-local one only if it has changed.
+/// Applies `version` of the cluster-wide settings. A value set on this node alone is overwritten only if the
+/// cluster-wide value has changed since the previous version.
 pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &ClusterSettings) {
     let (unusable, mut usable) =
         (invalid_settings(stored).collect::<Vec<_>>(), ClusterSettings::default());
     for (name, value) in stored.iter().filter(|(name, _)| unusable.iter().all(|it| it.0 != *name)) {
         usable.set(name, value);
     }
-    let (before, stamp) =
-        (std::mem::replace(&mut gateway.cx.stored, usable.clone()), new_change_time(gateway));
-    for (name, kind) in settings() {
+    let before = std::mem::replace(&mut gateway.cx.cluster_settings, usable.clone());
+    let changed_at = new_change_time(gateway);
+    for (name, kind) in all_settings() {
         let text = usable.get(name).filter(|&text| before.get(name) != Some(text));
-        for (parameter, value) in text.and_then(|it| kind.parameters(it).ok()).unwrap_or_default() {
-            let change = ParameterChange { parameter, value, stamp, is_local: false };
+        let values = text.and_then(|it| kind.parse_parameters(it).ok());
+        for (parameter, value) in values.unwrap_or_default() {
+            let change = ParameterChange { parameter, value, changed_at, is_node_local: false };
             gateway.cx.change_parameter(change);
         }
     }
@@ -190,11 +200,11 @@ pub(crate) fn apply_settings(gateway: &mut Gateway, version: u64, stored: &Clust
 impl Gateway {
     /// The current `tcp-keepalive`: the seconds of silence after which TCP probes a new client's connection; 0: never.
     pub const fn keepalive_seconds(&self) -> u64 {
-        self.cx.stats.parameters.get_u64(Parameter::KeepaliveSeconds)
+        self.cx.stats.node_parameters.get_u64(Parameter::KeepaliveSeconds)
     }
 
     /// Sets the node's configured log level, which `CONFIG GET loglevel` shows until `CONFIG SET` changes it.
-    pub fn preset_log_level(&mut self, level: LevelFilter) {
+    pub fn set_configured_log_level(&mut self, level: LevelFilter) {
         let position = match level {
             LevelFilter::TRACE => 0,
             LevelFilter::DEBUG => 1,
@@ -202,7 +212,7 @@ impl Gateway {
             LevelFilter::OFF => 4,
             _ => 3,
         };
-        self.cx.stats.parameters.set_initial(Parameter::LogLevel, position);
+        self.cx.stats.node_parameters.set_initial(Parameter::LogLevel, position);
     }
 
     /// Returns the log filter if `loglevel` was set. Tools set it as they would for Redis, so it never silences the
@@ -215,15 +225,17 @@ impl Gateway {
             "warn,sunstar::audit=info",
             "off,sunstar::audit=info",
         ];
-        let parameters = &self.cx.stats.parameters;
+        let parameters = &self.cx.stats.node_parameters;
         let is_changed = parameters.is_changed(Parameter::LogLevel);
         is_changed.then(|| FILTERS[parameters.get_usize(Parameter::LogLevel)])
     }
 
-    /// Returns the settings that were made before the cluster supported storing them, and that should be stored now.
+    /// Returns the `notify-keyspace-events` setting if it should be stored now, because it was set while the cluster
+    /// version was too old to store settings.
     pub fn unstored_settings(&self) -> Option<ClusterSettings> {
         let KeyspaceEventsConfig { classes, to_all_nodes, .. } = self.pubsub.notifications;
-        if classes == 0 || !stores_settings(self) || self.cx.stored.get(KEYSPACE_EVENTS).is_some() {
+        let is_stored = || self.cx.cluster_settings.get(KEYSPACE_EVENTS).is_some();
+        if classes == 0 || !cluster_stores_settings(self) || is_stored() {
             return None;
         }
         let mut changes = ConfigChanges::default();

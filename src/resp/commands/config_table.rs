@@ -5,15 +5,15 @@ use sunstar_base::eviction::{Eviction, POLICIES};
 use sunstar_base::settings::{ClusterSettings, KEYSPACE_EVENTS, SPREAD_EVENTS};
 
 use self::SettingKind::{
-    ClusterWide, Fixed, KeyspaceEvents, MaxMemory, MinReplicas, Node, OutputLimits,
+    ClusterWide, KeyspaceEvents, MaxMemory, MinReplicas, Node, OutputLimits, ReadOnly,
 };
-use self::ValueType::{Bytes, Choice, EvictionPolicy, Names, Number, NumberPairs, YesNo};
+use self::ValueType::{Bytes, Choice, EvictionPolicy, Number, NumberPairs, WordList, YesNo};
 use super::script_kill::{BUSY_THRESHOLD, BUSY_THRESHOLD_MS};
 use super::sentinel::DEFAULT_MASTER_NAME;
 use crate::gateway::Gateway;
 use crate::node::{
     BULK_LEN_MAX, ClientClass, LOG_LEVELS, Listener, MASTER_NAMES_SETTING, NO_PASSWORD_SETTING,
-    Parameter, QUERY_BUFFER_MAX, REPLICA_ROLE_SETTING, SIZE_LIMIT_MIN,
+    Parameter, QUERY_BUFFER_MAX, REPLICA_ROLE_SETTING, REQUEST_SIZE_LIMIT_MIN,
 };
 use crate::pubsub::{event_letters, format_event_classes, parse_event_classes};
 
@@ -28,7 +28,7 @@ const INVALID_MEMORY_VALUE: &str = "argument must be a memory value";
 /// Whether a setting is fixed, node-local or cluster-wide.
 pub(super) enum SettingKind {
     /// The setting cannot change, so it can only be set to its current value, which may depend on the client's listener.
-    Fixed(fn(&Gateway, Listener) -> String),
+    ReadOnly(fn(&Gateway, Listener) -> String),
     /// Each node has its own value, until `CONFIG REWRITE` makes one the cluster's.
     Node(Parameter, ValueType),
     /// `client-output-buffer-limit`, which is node-local.
@@ -55,40 +55,40 @@ pub(super) enum ValueType {
     /// The value is pairs of numbers, as for `save`.
     NumberPairs,
     /// The value is one or more words.
-    Names,
+    WordList,
 }
 
-/// The assignments of one `CONFIG SET`. Values that seem unchanged are included, because this node may lag.
+/// The assignments of one `CONFIG SET`, even those equal to this node's current values, which may be outdated.
 #[derive(Default)]
 pub(super) struct ConfigChanges {
-    pub(super) parameters: Vec<(Parameter, i64)>,
+    pub(super) node_parameters: Vec<(Parameter, i64)>,
     pub(super) cluster_settings: ClusterSettings,
 }
 
 const NON_NEGATIVE_NUMBER: ValueType = Number(0, i64::MAX);
 
 /// The settings that have an effect here, by name.
-const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
+const SUPPORTED_SETTINGS: &[(&str, SettingKind)] = &[
     (
         PUBSUB_DEFAULT_SETTING,
         ClusterWide(Choice(&["allchannels", "resetchannels"]), "resetchannels"),
     ),
     ("acllog-max-len", Node(Parameter::AclLogMax, NON_NEGATIVE_NUMBER)),
     // Every write is in the log of most replicas, durably, before it is answered.
-    ("appendfsync", Fixed(|_, _| "always".to_owned())),
-    ("appendonly", Fixed(|_, _| "yes".to_owned())),
-    ("bind", Fixed(|_, listener| listener.ip.to_string())),
+    ("appendfsync", ReadOnly(|_, _| "always".to_owned())),
+    ("appendonly", ReadOnly(|_, _| "yes".to_owned())),
+    ("bind", ReadOnly(|_, listener| listener.ip.to_string())),
     (BUSY_THRESHOLD, ClusterWide(NON_NEGATIVE_NUMBER, BUSY_THRESHOLD_MS)),
     ("client-output-buffer-limit", OutputLimits),
     (
         "client-query-buffer-limit",
-        Node(Parameter::QueryBufferMax, Bytes(SIZE_LIMIT_MIN, QUERY_BUFFER_MAX)),
+        Node(Parameter::QueryBufferMax, Bytes(REQUEST_SIZE_LIMIT_MIN, QUERY_BUFFER_MAX)),
     ),
-    ("cluster-enabled", Fixed(|_, listener| yes_no(!listener.redis_mode.proxies()))),
-    ("cluster-require-full-coverage", Fixed(|_, _| yes_no(false))),
-    ("databases", Fixed(|_, _| sunstar_base::limits::DATABASES.to_string())),
-    ("dir", Fixed(|gateway, _| gateway.cx.settings.directory.clone())),
-    ("io-threads", Fixed(|gateway, _| gateway.cx.settings.smp.to_string())),
+    ("cluster-enabled", ReadOnly(|_, listener| yes_no(!listener.redis_mode.proxies()))),
+    ("cluster-require-full-coverage", ReadOnly(|_, _| yes_no(false))),
+    ("databases", ReadOnly(|_, _| sunstar_base::limits::DATABASES.to_string())),
+    ("dir", ReadOnly(|gateway, _| gateway.cx.settings.directory.clone())),
+    ("io-threads", ReadOnly(|gateway, _| gateway.cx.settings.core_count.to_string())),
     ("latency-monitor-threshold", Node(Parameter::LatencyThresholdMs, NON_NEGATIVE_NUMBER)),
     ("latency-tracking", Node(Parameter::LatencyTracking, YesNo)),
     ("lfu-decay-time", ClusterWide(Number(0, INT_MAX), "1")),
@@ -96,24 +96,27 @@ const EFFECTIVE_SETTINGS: &[(&str, SettingKind)] = &[
     ("loglevel", Node(Parameter::LogLevel, Choice(&LOG_LEVELS))),
     ("maxclients", Node(Parameter::ClientsMax, Number(1, 4_294_967_295))),
     ("maxmemory", MaxMemory),
-    ("maxmemory-clients", Fixed(|_, _| "0".to_owned())),
+    ("maxmemory-clients", ReadOnly(|_, _| "0".to_owned())),
     ("maxmemory-policy", ClusterWide(EvictionPolicy, "noeviction")),
     ("maxmemory-samples", ClusterWide(Number(1, Eviction::SAMPLES_MAX as i64), "5")),
     ("min-replicas-to-write", MinReplicas),
     (KEYSPACE_EVENTS, KeyspaceEvents),
-    ("port", Fixed(|_, listener| listener.port.to_string())),
-    ("protected-mode", Fixed(|it, _| yes_no(it.acl.acl().login_policy().protected_mode))),
-    ("proto-max-bulk-len", Node(Parameter::ArgumentBytesMax, Bytes(SIZE_LIMIT_MIN, BULK_LEN_MAX))),
-    ("replicaof", Fixed(|_, _| String::new())),
-    ("requirepass", Fixed(|_, _| String::new())),
-    (MASTER_NAMES_SETTING, ClusterWide(Names, DEFAULT_MASTER_NAME)),
+    ("port", ReadOnly(|_, listener| listener.port.to_string())),
+    ("protected-mode", ReadOnly(|it, _| yes_no(it.acl.acl().login_policy().protected_mode))),
+    (
+        "proto-max-bulk-len",
+        Node(Parameter::ArgumentBytesMax, Bytes(REQUEST_SIZE_LIMIT_MIN, BULK_LEN_MAX)),
+    ),
+    ("replicaof", ReadOnly(|_, _| String::new())),
+    ("requirepass", ReadOnly(|_, _| String::new())),
+    (MASTER_NAMES_SETTING, ClusterWide(WordList, DEFAULT_MASTER_NAME)),
     (REPLICA_ROLE_SETTING, ClusterWide(YesNo, "no")),
     (NO_PASSWORD_SETTING, ClusterWide(YesNo, "no")),
-    ("slaveof", Fixed(|_, _| String::new())),
+    ("slaveof", ReadOnly(|_, _| String::new())),
     ("slowlog-log-slower-than", Node(Parameter::SlowLogMicros, Number(-1, i64::MAX))),
     ("slowlog-max-len", Node(Parameter::SlowCommandsMax, NON_NEGATIVE_NUMBER)),
     ("tcp-keepalive", Node(Parameter::KeepaliveSeconds, Number(0, INT_MAX))),
-    ("timeout", Node(Parameter::IdleSeconds, Number(0, INT_MAX))),
+    ("timeout", Node(Parameter::ClientIdleSeconds, Number(0, INT_MAX))),
 ];
 
 const _: () =
@@ -169,15 +172,15 @@ const ALIASES: &[(&str, &str)] = &[
 
 pub(super) type Setting = &'static (&'static str, SettingKind);
 
-pub(super) fn settings() -> impl Iterator<Item = Setting> {
-    EFFECTIVE_SETTINGS.iter().chain(IGNORED_SETTINGS)
+pub(super) fn all_settings() -> impl Iterator<Item = Setting> {
+    SUPPORTED_SETTINGS.iter().chain(IGNORED_SETTINGS)
 }
 
 /// Every name that a client may use, with its setting.
 pub(super) fn by_name() -> impl Iterator<Item = (&'static str, Setting)> {
-    let aliases =
-        ALIASES.iter().filter_map(|&(old, new)| Some((old, settings().find(|it| it.0 == new)?)));
-    settings().map(|setting| (setting.0, setting)).chain(aliases)
+    let find = |name: &str| all_settings().find(|it| it.0 == name);
+    let aliases = ALIASES.iter().filter_map(move |&(old, new)| Some((old, find(new)?)));
+    all_settings().map(|setting| (setting.0, setting)).chain(aliases)
 }
 
 /// Validates a setting that does not come from `CONFIG SET`, and returns its canonical name and value.
@@ -194,7 +197,7 @@ pub fn validate_setting(name: &str, text: &str) -> Result<(&'static str, String)
 
 /// Returns the stored settings that nodes ignore because their values are invalid, each with the reason.
 pub fn invalid_settings(stored: &ClusterSettings) -> impl Iterator<Item = (&'static str, String)> {
-    settings().filter_map(|(name, kind)| {
+    all_settings().filter_map(|(name, kind)| {
         let text = stored.get(name)?;
         match kind.normalize(text) {
             // Keyspace event letters may be in any order, and an unknown letter selects nothing.
@@ -212,9 +215,10 @@ fn yes_no(value: bool) -> String {
 
 /// Returns a setting's value as `CONFIG GET` shows it.
 pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Setting) -> String {
-    let (parameters, stored) = (&gateway.cx.stats.parameters, gateway.cx.stored.get(name));
+    let (parameters, stored) =
+        (&gateway.cx.stats.node_parameters, gateway.cx.cluster_settings.get(name));
     match kind {
-        Fixed(read) => read(gateway, listener),
+        ReadOnly(read) => read(gateway, listener),
         Node(parameter, YesNo) => yes_no(parameters.get(*parameter) != 0),
         Node(parameter, Choice(choices)) => choices[parameters.get_usize(*parameter)].to_owned(),
         Node(parameter, _) => parameters.get(*parameter).to_string(),
@@ -232,7 +236,7 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
         // Cap `min-replicas-to-write` at a write quorum's followers: groups may have shrunk since it was set.
         MinReplicas => {
             let wanted = stored.and_then(|it| it.parse().ok()).unwrap_or(0);
-            gateway.cx.view.write_quorum_followers().min(wanted).to_string()
+            gateway.cx.topology.write_quorum_followers().min(wanted).to_string()
         }
         KeyspaceEvents => format_event_classes(gateway.pubsub.notifications),
     }
@@ -240,8 +244,8 @@ pub(super) fn value_of(gateway: &Gateway, listener: Listener, (name, kind): Sett
 
 impl SettingKind {
     /// Whether a client has given this node a value that the cluster has not stored.
-    pub(super) fn is_set_locally(&self, gateway: &Gateway) -> bool {
-        let is_own = |parameter| gateway.cx.stats.parameters.is_local(parameter);
+    pub(super) fn is_node_local(&self, gateway: &Gateway) -> bool {
+        let is_own = |parameter| gateway.cx.stats.node_parameters.is_node_local(parameter);
         match self {
             Node(parameter, _) => is_own(*parameter),
             OutputLimits => ClientClass::ALL.into_iter().flat_map(ClientClass::limits).any(is_own),
@@ -252,7 +256,7 @@ impl SettingKind {
     /// Returns the canonical form of a value, or Redis' error message if it is invalid.
     fn normalize(&self, text: &str) -> Result<String, String> {
         match self {
-            Fixed(_) => Err("can't set immutable config".to_owned()),
+            ReadOnly(_) => Err("can't set immutable config".to_owned()),
             _ if text.len() > SETTING_BYTES_MAX => {
                 Err(format!("argument must have at most {SETTING_BYTES_MAX} bytes"))
             }
@@ -265,7 +269,7 @@ impl SettingKind {
     }
 
     /// The values of the node's own parameters that `text` sets.
-    pub(super) fn parameters(&self, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
+    pub(super) fn parse_parameters(&self, text: &str) -> Result<Vec<(Parameter, i64)>, String> {
         match self {
             Node(parameter, Choice(choices)) => {
                 let value = self.normalize(text)?;
@@ -291,9 +295,9 @@ impl ConfigChanges {
         setting @ (name, kind): Setting,
         text: &str,
     ) -> Result<(), String> {
-        let replicas = gateway.cx.view.write_quorum_followers();
+        let replicas = gateway.cx.topology.write_quorum_followers();
         match kind {
-            Fixed(_) if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
+            ReadOnly(_) if value_of(gateway, listener, setting).eq_ignore_ascii_case(text) => {}
             // Older releases would ignore `acl-pubsub-default` and `min-replicas-to-write`.
             _ if (*name == PUBSUB_DEFAULT_SETTING || matches!(kind, MinReplicas))
                 && !gateway.cx.rules.has_provisioning_settings() =>
@@ -308,10 +312,12 @@ impl ConfigChanges {
                     "argument must be at most {replicas}, the other replicas in a majority of the smallest group: raise the number of replicas first"
                 ));
             }
-            Node(..) | OutputLimits => self.parameters.extend(kind.parameters(text)?),
+            Node(..) | OutputLimits => {
+                self.node_parameters.extend(kind.parse_parameters(text)?);
+            }
             KeyspaceEvents => {
                 let classes = parse_event_classes(text)?;
-                self.add_keyspace_events(classes, gateway.cx.listeners.has_standalone());
+                self.add_keyspace_events(classes, gateway.cx.listeners.has_plain_listener());
             }
             _ => self.cluster_settings.set(name, &kind.normalize(text)?),
         }
@@ -349,10 +355,10 @@ impl ValueType {
             {
                 Err("Invalid save parameters".to_owned())
             }
-            Names if words.is_empty() => {
+            WordList if words.is_empty() => {
                 Err("argument must be one or more names, with spaces between".to_owned())
             }
-            NumberPairs | Names => Ok(words.join(" ")),
+            NumberPairs | WordList => Ok(words.join(" ")),
         }
     }
 }
@@ -405,11 +411,11 @@ mod tests {
 
     #[test]
     fn settings_are_in_order_and_their_defaults_are_valid() {
-        for table in [EFFECTIVE_SETTINGS, IGNORED_SETTINGS] {
+        for table in [SUPPORTED_SETTINGS, IGNORED_SETTINGS] {
             assert!(table.is_sorted_by(|one, other| one.0 < other.0));
         }
-        assert_eq!(by_name().count(), settings().count() + ALIASES.len());
-        for (name, kind) in settings() {
+        assert_eq!(by_name().count(), all_settings().count() + ALIASES.len());
+        for (name, kind) in all_settings() {
             if let ClusterWide(form, default) = kind {
                 assert_eq!(form.normalize(default).as_deref(), Ok(*default), "{name}");
             }
@@ -455,10 +461,8 @@ mod tests {
 
     #[test]
     fn limits_are_read_with_their_units() {
-        assert_eq!(
-            ["7", "2k", "2kb", "1GB", "1x", "", "-1"].map(parse_bytes),
-            [Some(7), Some(2_000), Some(2_048), Some(1 << 30), None, None, None]
-        );
+        let bytes = ["7", "2k", "2kb", "1GB", "1x", "", "-1"].map(parse_bytes);
+        assert_eq!(bytes, [Some(7), Some(2_000), Some(2_048), Some(1 << 30), None, None, None]);
         let changes = parse_limits("normal 1mb 512kb 9").expect("three limits");
         let expected = ClientClass::Normal.limits().into_iter().zip([1 << 20, 512 << 10, 9]);
         assert_eq!(changes, expected.collect::<Vec<_>>());

@@ -20,7 +20,7 @@ const HELLO_NOAUTH: &str = "NOAUTH HELLO must be called with the client already 
 
 pub(super) fn ping(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     match args.len() {
-        1 | 2 if state.is_push_only() => {
+        1 | 2 if state.is_resp2_subscriber() => {
             state.reply(|writer| writer.texts([b"pong", args.get(1).unwrap_or_default()]))
         }
         1 => state.reply(|writer| writer.simple("PONG")),
@@ -33,7 +33,7 @@ pub(super) fn echo(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> V
     let Some(text) = args.shared_slice(1) else {
         return state.reply(|writer| writer.bulk(args.at(1)));
     };
-    state.replies.write_long(LongReply::bulk(text));
+    state.replies.write_long_reply(LongReply::bulk(text));
     Verdict::Done
 }
 
@@ -58,7 +58,7 @@ pub(super) fn reset(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) 
 pub(super) fn auth(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let name = match args.len() {
         2 if gateway.acl.acl().users().default_user().needs_no_password() => {
-            gateway.acl.await_current_users(&mut gateway.cx, state, state.command())?;
+            gateway.acl.delay_while_acl_is_stale(&mut gateway.cx, state, state.command())?;
             return Err(NO_PASSWORD_ERROR.into());
         }
         2 => DEFAULT_USER,

@@ -7,43 +7,45 @@ use sunstar_client::Reply;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{CrossGroupPolicy, ExecReply, Step, Steps};
-use crate::protocol::{Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, StepResult};
+use crate::plan::{CrossGroupPolicy, ExecReply, StepId, Steps};
+use crate::protocol::{
+    Args, BAD_REPLY, CallResult, Failure, Handled, PartialExecution, StepResult,
+};
 use crate::routing::MultiStepJob;
 
 pub(super) fn select(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    state.modes.database = database_of(args.at(1))?;
+    state.client_modes.database = database_of(args.at(1))?;
     Ok(state.reply_ok())
 }
 
 /// `SWAPDB` applies to the whole cluster, even for a cluster client. If not atomic, it swaps one slot range at a time.
 pub(super) fn swap_db(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     databases_to_swap(args.at(1), args.at(2))?;
-    // The internal `ACROSS` wrapper makes the group reject the call unless it still owns all slots.
+    // If cross-group commands are disabled, add `ACROSS`, so that the group refuses the swap unless it owns all slots.
     let is_strict = gateway.router.policy.cross_group == CrossGroupPolicy::Refuse;
     let words = [b"SWAPSLOTS", args.at(1), args.at(2)];
     let call = call_of(is_strict.then_some(&b"ACROSS"[..]).into_iter().chain(words));
-    let job = SwapDbJob { call: call.clone() };
+    let job = SwapDbJob { encoded_command: call.clone() };
     Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
-        steps.send(Step { slot: Slot::default(), tag: 0 }, call, false);
+        steps.send(StepId { slot: Slot::default(), tag: 0 }, call, false);
     }))
 }
 
 #[derive(Debug)]
 struct SwapDbJob {
-    call: Vec<u8>,
+    encoded_command: Vec<u8>,
 }
 
 impl MultiStepJob for SwapDbJob {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let partial = |failure| {
-            Failure::partly_executed(PartialEffect::DbsSwappedBelowSlot(step.slot), failure)
+            Failure::partly_executed(PartialExecution::DbsSwappedBelowSlot(step.slot), failure)
         };
         let reply =
             if step.slot == Slot::default() { outcome? } else { outcome.map_err(partial)? };
         let Some(Reply::Integer(next)) = Reply::read(&reply) else { return Err(BAD_REPLY) };
         if let Some(slot) = u16::try_from(next).ok().and_then(Slot::new) {
-            steps.send(Step { slot, ..step }, self.call.clone(), false);
+            steps.send(StepId { slot, ..step }, self.encoded_command.clone(), false);
         }
         Ok(())
     }

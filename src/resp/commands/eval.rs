@@ -20,9 +20,9 @@ use super::script::{script_by_sha, script_by_source};
 use crate::connection::Connection;
 use crate::gateway::Gateway;
 use crate::plan::{AccessMode, ScriptSource, Traits};
-use crate::protocol::{Args, EarlyExit, Handled, NOT_AN_INTEGER, declared_keys, keys};
+use crate::protocol::{Args, EarlyExit, Handled, NOT_AN_INTEGER, declared_script_keys, keys};
 use crate::routing::ScriptCall;
-use crate::scripts::Program;
+use crate::scripts::ScriptOrFunction;
 
 /// A script up to this length is sent inline, because it is hardly longer than its hash.
 const INLINE_SCRIPT_BYTES_MAX: usize = 64;
@@ -35,19 +35,19 @@ pub(crate) struct Script {
 
 pub(super) fn run_script(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let command = state.command().container();
-    let script = write_script_call(gateway, state, state.modes.database, command, args)?;
+    let script = write_script_call(gateway, state, state.client_modes.database, command, args)?;
     let (mode, now) = (script.access_mode, gateway.cx.now);
-    if gateway.cx.postponed.pause.is_some_and(|pause| pause.blocks(mode == AccessMode::Write, now))
-    {
-        return Ok(gateway.cx.postpone(state));
+    let pause = gateway.cx.postponed_clients.active_client_pause;
+    if pause.is_some_and(|pause| pause.delays_command(mode == AccessMode::Write, now)) {
+        return Ok(gateway.cx.postpone_current_command(state));
     }
     let Gateway { router, cx, scripts, .. } = gateway;
     let slots = &mut scripts.key_slots_buffer;
-    keys::list_slots(declared_keys(command, args), slots)
+    keys::list_slots(declared_script_keys(command, args), slots)
         .map_err(|error| cx.reject(state, command, &error.text()))?;
     let traits = Traits::ANY_KEYS
-        | Traits::READS.only_if(mode == AccessMode::Read)
-        | Traits::KEYLESS.only_if(slots.is_empty());
+        | Traits::READS.or_empty_unless(mode == AccessMode::Read)
+        | Traits::KEYLESS.or_empty_unless(slots.is_empty());
     if slots.is_empty() {
         slots.push(cx.keyless_call_slot(state.mode()));
     }
@@ -64,11 +64,12 @@ pub(super) fn write_script_call(
     command: &Command,
     args: Args<'_>,
 ) -> Result<Script, EarlyExit> {
-    let Program { source, function, flags } = resolve_script(gateway, state, command, args)?;
+    let ScriptOrFunction { source, function_name, flags } =
+        resolve_script(gateway, state, command, args)?;
     if flags.no_cluster && !state.mode().proxies() {
         return Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".into());
     }
-    if command.is_read() && !flags.no_writes && (flags.has_shebang || function.is_some()) {
+    if command.is_read() && !flags.no_writes && (flags.has_shebang || function_name.is_some()) {
         return Err("ERR Can not execute a script with write flag using *_ro command.".into());
     }
     let reads = command.is_read() || flags.no_writes;
@@ -78,19 +79,19 @@ pub(super) fn write_script_call(
         if reads { b"RUN_RO" } else { b"RUN" },
         &words,
         gateway.acl.script_permissions_for(state),
-        function.as_deref().unwrap_or_default().as_bytes(),
+        function_name.as_deref().unwrap_or_default().as_bytes(),
         if is_named { &source.name } else { &source.text },
     ];
-    gateway.cx.calls.buffer.clear();
-    Scope::of(database).write(&mut gateway.cx.calls.buffer);
+    gateway.cx.calls.head_buffer.clear();
+    Scope::of(database).write(&mut gateway.cx.calls.head_buffer);
     for argument in head {
-        push_argument(&mut gateway.cx.calls.buffer, argument);
+        push_argument(&mut gateway.cx.calls.head_buffer, argument);
     }
     let access_mode = if reads { AccessMode::Read } else { AccessMode::Write };
     Ok(Script { access_mode, source: is_named.then_some(source) })
 }
 
-/// Returns the flags of a script call. Only a restricted user's client ID is included, as no other can be denied anything.
+/// Returns the flags of a script call. The client's ID, which is used to log ACL denials, is only sent for restricted users.
 fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<u8> {
     let mut words = Vec::from_iter(allows_oom.then(|| ALLOW_OOM.to_vec()));
     if gateway.cx.rules.observes_scripts() {
@@ -106,7 +107,7 @@ fn script_flags(gateway: &Gateway, state: &Connection, allows_oom: bool) -> Vec<
 
 /// Like [`write_script_call`], but inside `MULTI`, where an error is deferred to the reply to `EXEC`. Also returns the
 /// arguments that follow the call's prefix. Returns `None` if the command has to wait.
-pub(crate) fn write_queued_script<'a>(
+pub(crate) fn write_script_call_in_multi<'a>(
     gateway: &mut Gateway,
     state: &mut Connection,
     database: u8,
@@ -120,7 +121,7 @@ pub(crate) fn write_queued_script<'a>(
             let error = failure.to_string();
             let (grants, source) =
                 (gateway.acl.script_permissions_for(state), b"return {err = ARGV[1]}");
-            gateway.cx.calls.buffer =
+            gateway.cx.calls.head_buffer =
                 call_of([b"RUN_RO", &b""[..], grants, b"", source, b"0", error.as_bytes()]);
             Some((Script { access_mode: AccessMode::Read, source: None }, args.skip(args.len())))
         }
@@ -132,16 +133,15 @@ fn resolve_script(
     state: &mut Connection,
     command: &Command,
     args: Args<'_>,
-) -> Result<Program, EarlyExit> {
+) -> Result<ScriptOrFunction, EarlyExit> {
     if matches!(command.id, Id::FCALL | Id::FCALL_RO) {
         let program = function_by_name(gateway, state, args.at(1))?;
         return check_key_count(args, "ERR Bad number of keys provided").map(|()| program);
     }
     check_key_count(args, NOT_AN_INTEGER)?;
-    if matches!(command.id, Id::EVALSHA | Id::EVALSHA_RO) {
-        script_by_sha(gateway, state, args.at(1))
-    } else {
-        script_by_source(gateway, state, args.at(1))
+    match command.id {
+        Id::EVALSHA | Id::EVALSHA_RO => script_by_sha(gateway, state, args.at(1)),
+        _ => script_by_source(gateway, state, args.at(1)),
     }
 }
 

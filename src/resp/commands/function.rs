@@ -1,7 +1,7 @@
-//! `FUNCTION`, and this core's copy of the cluster's libraries.
+//! `FUNCTION`, and this core's cache of the cluster's function libraries.
 //!
-//! A call must never run a function that was replaced before the call was sent. So the copy is confirmed by a linearizable
-//! read, once for all commands that a connection had sent by then.
+//! `FCALL` must never run a function that was replaced before the command was sent. So a linearizable read first checks
+//! that the cache is current. One read covers all commands that the connection had sent before it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,14 +15,14 @@ use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict, WriteFields, patterns};
-use crate::routing::{REGISTRY_READ, REGISTRY_WRITE};
-use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, Program};
+use crate::routing::{SCRIPT_REGISTRY_READ, SCRIPT_REGISTRY_WRITE};
+use crate::scripts::{Libraries, LibrarySnapshot, LoadedLibrary, ScriptOrFunction};
 
 pub(super) fn function_by_name(
     gateway: &mut Gateway,
     state: &mut Connection,
     name: &[u8],
-) -> Result<Program, EarlyExit> {
+) -> Result<ScriptOrFunction, EarlyExit> {
     let program =
         current_libraries(gateway, state)?.functions.get(&name.to_ascii_lowercase()).cloned();
     Ok(program.ok_or("ERR Function not found")?)
@@ -33,18 +33,18 @@ fn current_libraries(
     state: &mut Connection,
 ) -> Result<Rc<Libraries>, EarlyExit> {
     let mut known = state.libraries.take().unwrap_or_default();
-    if state.prefetch.is_none() && !known.are_current {
+    if state.prefetched_data.is_none() && !known.are_current {
         known.libraries = gateway.scripts.libraries.clone();
     }
     let was_idle = state.batch.in_flight == 0;
-    let outcome = if state.prefetch.is_none() && known.are_current {
+    let outcome = if state.prefetched_data.is_none() && known.are_current {
         Ok(None)
     } else {
-        let words = [REGISTRY_READ, b"LIBRARIES", &known.libraries.version_tag];
-        gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)
+        let words = [SCRIPT_REGISTRY_READ, b"LIBRARIES", &known.libraries.version_tag];
+        gateway.router.query_script_registry(&mut gateway.cx, state, &words)
     };
     match outcome {
-        Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoRegistry))) => {}
+        Ok(None) | Err(EarlyExit::Failed(Failure::Refused(Refusal::NoScriptRegistry))) => {}
         Ok(Some(record)) => known.libraries = update_libraries(gateway, state, &record)?,
         Err(it @ (EarlyExit::Failed(_) | EarlyExit::Answered(_))) => return Err(it),
         Err(EarlyExit::Wait) => {
@@ -71,7 +71,7 @@ fn update_libraries(
 
 /// Whether the client is a cluster client, which sends the same change to every node and expects each to succeed.
 fn client_sends_to_all(cx: &Context, state: &Connection) -> bool {
-    !state.mode().proxies() && cx.view.map.nodes.len() > 1
+    !state.mode().proxies() && cx.topology.map.nodes.len() > 1
 }
 
 /// Stores the libraries of these sources in the cluster's registry. `verb` is `LOAD` or `RESTORE`.
@@ -91,10 +91,10 @@ fn store_libraries(
         describe_libraries(gateway, state, &sources)?.iter().map(encode).collect();
     let is_repeated = policy == "APPEND" && client_sends_to_all(&gateway.cx, state);
     let policy = if is_repeated { "ENSURE" } else { policy };
-    let mut words = vec![REGISTRY_WRITE, verb, policy.as_bytes()];
+    let mut words = vec![SCRIPT_REGISTRY_WRITE, verb, policy.as_bytes()];
     words.extend(libraries.iter().map(Vec::as_slice));
     state.libraries = None;
-    Ok(gateway.router.pass_to_registry(&mut gateway.cx, state, &words))
+    Ok(gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words))
 }
 
 pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -119,7 +119,8 @@ pub(super) fn restore(gateway: &mut Gateway, state: &mut Connection, args: Args<
 pub(super) fn delete(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     state.libraries = None;
     let verb: &[u8] = if client_sends_to_all(&gateway.cx, state) { b"DISCARD" } else { b"DELETE" };
-    gateway.router.pass_to_registry(&mut gateway.cx, state, &[REGISTRY_WRITE, verb, args.at(2)])
+    let words = [SCRIPT_REGISTRY_WRITE, verb, args.at(2)];
+    gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words)
 }
 
 pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
@@ -214,7 +215,7 @@ fn describe_libraries(
             describing.begin(new().map(Rc::from).collect());
         }
         if describing.is_busy() {
-            gateway.cx.postpone(state);
+            gateway.cx.postpone_current_command(state);
             return Err(EarlyExit::Wait);
         }
     }

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use sunstar_base::decimal;
-use sunstar_commands::{Access, Command, Id, Search};
+use sunstar_commands::{Access, Command, Id, KeySearchMethod};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
@@ -24,7 +24,7 @@ pub(super) fn get_keys(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
             }
             writer.array(2);
             writer.bulk(args.at(at));
-            writer.flags(access.names());
+            writer.flags(access.flag_names());
         });
     }))
 }
@@ -47,22 +47,19 @@ fn keys_of(args: Args<'_>) -> Result<Vec<KeyPosition>, &'static str> {
 }
 
 fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPosition> {
+    use KeySearchMethod::{FixedArgumentRange, Keyword, NumKeysArgument, SortPatterns, Streams};
     let mut found = Vec::new();
     for row in command.keys {
         let first = row.first.unsigned_abs() as usize;
         let routed = row.find(args.len(), |at| args.at(at));
         let positions: Vec<_> = match row.search {
-            Search::Counted if routed.len() == 0 && row.step == 1 => {
-                return keys_with_bad_count(args, first, &found);
+            NumKeysArgument if routed.len() == 0 && row.step == 1 => {
+                return keys_for_malformed_numkeys(args, first, &found);
             }
-            Search::Streams if command.is_read() => stream_keys(args).collect(),
-            Search::Range | Search::Counted | Search::SortPatterns | Search::Streams => {
-                routed.collect()
-            }
-            Search::Keyword(word) => {
-                routed.chain(position_after_word(args, first, word)).take(1).collect()
-            }
-            Search::SortStore => Vec::from_iter(sort_destination(args)),
+            Streams if command.is_read() => stream_keys(args).collect(),
+            FixedArgumentRange | NumKeysArgument | SortPatterns | Streams => routed.collect(),
+            Keyword(word) => routed.chain(position_after_word(args, first, word)).take(1).collect(),
+            KeySearchMethod::SortStore => Vec::from_iter(sort_destination(args)),
         };
         let access = command.key_access(row, all);
         found.extend(positions.into_iter().map(|at| (at, access)));
@@ -72,7 +69,11 @@ fn find_keys(command: &Command, args: Args<'_>, all: &[&[u8]]) -> Vec<KeyPositio
 
 /// Returns the keys of a command with a malformed key count at `at`. Like Redis, reads `01` or `1.5` as 1, and lists
 /// the destination last, without flags. Returns no keys if the count is still invalid.
-fn keys_with_bad_count(args: Args<'_>, at: usize, destination: &[KeyPosition]) -> Vec<KeyPosition> {
+fn keys_for_malformed_numkeys(
+    args: Args<'_>,
+    at: usize,
+    destination: &[KeyPosition],
+) -> Vec<KeyPosition> {
     let count = leading_integer(args.at(at)).filter(|count| (1..args.len() - at).contains(count));
     let Some(count) = count else { return Vec::new() };
     let positions = (at + 1..=at + count).chain(destination.iter().map(|key| key.0));

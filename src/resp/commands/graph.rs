@@ -3,7 +3,7 @@
 /// The height of the chart in lines.
 const GRAPH_HEIGHT: usize = 4;
 
-/// The character at the top of a column, by how much of its line the column fills.
+/// The characters for the top of a bar, from a barely filled character cell to a full one.
 const FILL_CHARS: [u8; 3] = *b"_o#";
 
 const COLUMNS_MAX: usize = 80;
@@ -12,11 +12,12 @@ const COLUMNS_MAX: usize = 80;
 pub(super) fn draw_graph(numbers: &[(u64, String)]) -> String {
     let values = || numbers.iter().map(|(value, _)| *value);
     let (min, max) = (values().min().unwrap_or(0), values().max().unwrap_or(0));
+    let bar_height = move |value: u64| scale_to_bar_height(value - min, max - min);
     let chart = numbers.chunks(COLUMNS_MAX).flat_map(|columns| {
         let labels = columns.iter().map(|(_, label)| label.len()).max().unwrap_or(0);
         (0..GRAPH_HEIGHT + 1 + labels).map(move |line| {
             let column = |(value, label): &(u64, String)| match line.checked_sub(GRAPH_HEIGHT) {
-                None => cell_char(fill_level(value - min, max - min), GRAPH_HEIGHT - line - 1),
+                None => cell_char(bar_height(*value), GRAPH_HEIGHT - line - 1),
                 Some(0) => b' ',
                 Some(at) => label.as_bytes().get(at - 1).copied().unwrap_or(b' '),
             };
@@ -28,7 +29,7 @@ pub(super) fn draw_graph(numbers: &[(u64, String)]) -> String {
 }
 
 /// Scales `height`, out of `max`, to a zero-based fill level. Each line of the chart has three levels.
-fn fill_level(height: u64, max: u64) -> usize {
+fn scale_to_bar_height(height: u64, max: u64) -> usize {
     let parts = (GRAPH_HEIGHT * FILL_CHARS.len()) as u128;
     let filled = u128::from(height) * parts / u128::from(max.max(1));
     usize::try_from(filled.min(parts - 1)).expect("few")

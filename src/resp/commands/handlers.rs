@@ -20,7 +20,7 @@ pub(crate) trait Handler {
 /// Most handlers are functions, which return a [`Verdict`] or [`Handled`].
 impl<F: Fn(&mut Gateway, &mut Connection, Args<'_>) -> R, R: Into<Handled>> Handler for F {
     fn run(&self, gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-        self(gateway, state, args).into().unwrap_or_else(|exit| state.wait_or_fail(exit))
+        self(gateway, state, args).into().unwrap_or_else(|exit| state.defer_or_fail_command(exit))
     }
 }
 
@@ -47,7 +47,7 @@ impl Handler for Help {
 #[derive(Clone, Copy)]
 pub(crate) enum ExecutionMode {
     /// The groups of the command's keys execute it.
-    Keyed,
+    RoutedByKeys,
     /// The gateway executes the command at once, and its reply waits for the earlier ones.
     Immediate(&'static dyn Handler),
     /// The gateway executes the command once all earlier ones are answered: it changes or reports the connection's state.
@@ -57,7 +57,7 @@ pub(crate) enum ExecutionMode {
 #[expect(clippy::too_many_lines, reason = "one arm for each handler")]
 #[inline]
 pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
-    use ExecutionMode::{Exclusive, Immediate, Keyed};
+    use ExecutionMode::{Exclusive, Immediate, RoutedByKeys};
     match id {
         Id::ACL_CAT => Exclusive(&acl::categories),
         Id::ACL_DELUSER => Exclusive(&acl::del_user),
@@ -174,7 +174,7 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         Id::SELECT => Immediate(&databases::select),
         Id::SENTINEL_CKQUORUM => Exclusive(&sentinel::check_quorum),
         Id::SENTINEL_GET_MASTER_ADDR_BY_NAME => Exclusive(&sentinel::master_addr),
-        Id::SENTINEL_MASTER => Exclusive(&sentinel::master),
+        Id::SENTINEL_MASTER => Exclusive(&sentinel::sentinel_master),
         Id::SENTINEL_MASTERS => Exclusive(&sentinel::masters),
         Id::SENTINEL_MYID => Exclusive(&sentinel::my_id),
         Id::SENTINEL_REPLICAS | Id::SENTINEL_SLAVES => Exclusive(&sentinel::replicas),
@@ -189,7 +189,7 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         Id::UNWATCH => Immediate(&watch::unwatch),
         Id::WAIT | Id::WAITAOF => Immediate(&persistence::wait),
         Id::WATCH => Immediate(&watch::watch),
-        // A container without a subcommand is rejected for its arity, so only its `HELP` runs.
+        // A bare `ACL`, `CLIENT` and so on has already failed the arity check, so only the `HELP` subcommands get here.
         Id::ACL | Id::ACL_HELP => Exclusive(&Help(help::ACL_HELP)),
         Id::CLIENT | Id::CLIENT_HELP => Exclusive(&Help(help::CLIENT_HELP)),
         Id::CLUSTER | Id::CLUSTER_HELP => Exclusive(&Help(help::CLUSTER_HELP)),
@@ -213,7 +213,7 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         | Id::OBJECT_IDLETIME
         | Id::OBJECT_REFCOUNT
         | Id::SESSION_CLOSE
-        | Id::SESSION_INFO => Exclusive(&keyed_subcommand),
+        | Id::SESSION_INFO => Exclusive(&run_keyed_subcommand),
         Id::Bitmap(_)
         | Id::Generic(_)
         | Id::Geo(_)
@@ -224,10 +224,10 @@ pub(crate) const fn execution_mode(id: Id) -> ExecutionMode {
         | Id::SortedSet(_)
         | Id::Stream(_)
         | Id::String(_)
-        | Id::Call(_) => Keyed,
+        | Id::Call(_) => RoutedByKeys,
     }
 }
 
-fn keyed_subcommand(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+fn run_keyed_subcommand(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     gateway.router.run_keyed_subcommand(&mut gateway.cx, state, args)
 }

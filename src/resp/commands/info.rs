@@ -26,7 +26,7 @@ struct InfoInputs<'a> {
     is_sentinel: bool,
 }
 
-type SectionWriter = fn(InfoInputs<'_>, &mut SectionText);
+type SectionWriter = fn(InfoInputs<'_>, &mut InfoSectionText);
 
 /// The sections that `INFO` without arguments leaves out.
 const NON_DEFAULT_SECTIONS: [&str; 2] = ["Commandstats", "Latencystats"];
@@ -55,7 +55,7 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let is_shown =
         |name: &str| all || default && !NON_DEFAULT_SECTIONS.contains(&name) || is_named(name);
     let shown: Vec<_> = SECTIONS.iter().filter(|(name, _)| is_shown(name)).collect();
-    let (scripts, listener) = (gateway.scripts.counts(), state.client.listener);
+    let (script_and_function_counts, listener) = (gateway.scripts.counts(), state.client.listener);
     let is_sentinel =
         listener.redis_mode.proxies() && state.client.sentinel_usage.is_sentinel_client();
     let wants_all_keys = listener.redis_mode.proxies() && is_shown("Keyspace");
@@ -64,10 +64,10 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
             Some(CoreReply::ClusterWide(answer)) => Some(sum_key_counts(answer)),
             _ => None,
         };
-        let report = StatsReport { scripts, ..sum_reports(parts) };
+        let report = StatsReport { script_and_function_counts, ..sum_reports(parts) };
         let key_counts = all_keys.as_ref().unwrap_or(&report.node_stats);
         let sections = shown.into_iter().map(|(name, write)| {
-            let mut text = SectionText(format!("# {name}\r\n"));
+            let mut text = InfoSectionText(format!("# {name}\r\n"));
             write(InfoInputs { cx, report: &report, key_counts, listener, is_sentinel }, &mut text);
             text.0
         });
@@ -79,20 +79,20 @@ pub(super) fn info(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     status
 }
 
-struct SectionText(String);
+struct InfoSectionText(String);
 
-impl SectionText {
+impl InfoSectionText {
     fn put(&mut self, name: impl Display, value: impl Display) {
         write!(self.0, "{name}:{value}\r\n").expect("a string takes everything");
     }
 
     /// Writes 0 for each of these fields of Redis, which mean nothing here but which monitoring tools look for.
-    fn put_zeros(&mut self, names: &str) {
+    fn put_zero_fields(&mut self, names: &str) {
         names.split_whitespace().for_each(|name| self.put(name, 0));
     }
 }
 
-fn server_section(inputs: InfoInputs<'_>, text: &mut SectionText) {
+fn server_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
     let InfoInputs { cx, listener, is_sentinel, .. } = inputs;
     // StackExchange.Redis accepts a Sentinel only if `redis_mode` is `sentinel`.
     let mode = if is_sentinel { "sentinel" } else { listener.redis_mode.name() };
@@ -114,15 +114,15 @@ fn server_section(inputs: InfoInputs<'_>, text: &mut SectionText) {
     text.put("hz", 100);
     text.put("configured_hz", 100);
     text.put("io_threads_active", 0);
-    text.put("cores", settings.smp);
+    text.put("cores", settings.core_count);
 }
 
-fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     let ((query, replies), (watching, watched)) =
         (report.largest_client_buffers, report.watch_counts);
     text.put("connected_clients", report.clients);
     text.put("cluster_connections", 0);
-    text.put("maxclients", cx.stats.parameters.get_u64(Parameter::ClientsMax));
+    text.put("maxclients", cx.stats.node_parameters.get_u64(Parameter::ClientsMax));
     text.put("client_recent_max_input_buffer", query);
     text.put("client_recent_max_output_buffer", replies);
     text.put("blocked_clients", report.blocked_clients);
@@ -130,13 +130,14 @@ fn clients_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Sec
     text.put("pubsub_clients", report.pubsub.clients);
     text.put("watching_clients", watching);
     text.put("total_watched_keys", watched);
-    text.put("total_blocking_keys", report.blocking_counts.key_hashes.len());
-    text.put("total_blocking_keys_on_nokey", report.blocking_counts.stream_hashes.len());
-    text.put_zeros("clients_in_timeout_table");
+    text.put("total_blocking_keys", report.blocking_counts.awaited_key_hashes.len());
+    text.put("total_blocking_keys_on_nokey", report.blocking_counts.xreadgroup_key_hashes.len());
+    text.put_zero_fields("clients_in_timeout_table");
 }
 
-fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let (used, resident) = (report.node_stats.state_bytes, cx.view.stats.resident_bytes);
+fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
+    let (used, resident) =
+        (report.node_stats.state_machine_bytes, cx.topology.stats.resident_bytes);
     let peak = report.peak_bytes.max(used);
     for (name, bytes) in [
         ("used_memory", used),
@@ -148,24 +149,24 @@ fn memory_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut Sect
         text.put(format!("{name}_human"), human_bytes(bytes));
     }
     text.put("used_memory_peak_perc", format!("{}%", format_ratio(used * 100, peak)));
-    let data = used.saturating_sub(report.node_stats.working_bytes);
+    let data = used.saturating_sub(report.node_stats.working_memory_bytes);
     text.put("used_memory_overhead", used - data);
     text.put("used_memory_dataset", data);
     text.put("used_memory_dataset_perc", format!("{}%", format_ratio(data * 100, used)));
     text.put("mem_not_counted_for_evict", used - data);
-    let policy = cx.stored.get("maxmemory-policy").unwrap_or("noeviction");
+    let policy = cx.cluster_settings.get("maxmemory-policy").unwrap_or("noeviction");
     text.put("maxmemory_policy", policy);
     text.put("mem_fragmentation_ratio", format_ratio(resident, used));
     let overhead = i128::from(resident) - i128::from(used);
     text.put("mem_fragmentation_bytes", overhead);
     text.put("mem_clients_normal", report.client_bytes);
-    let [scripts, libraries, functions] = report.scripts;
+    let [scripts, libraries, functions] = report.script_and_function_counts;
     text.put("number_of_cached_scripts", scripts);
     text.put("number_of_functions", functions);
     text.put("number_of_libraries", libraries);
     text.put("mem_allocator", "mimalloc");
-    text.put("lazyfree_pending_objects", report.node_stats.unreclaimed_keys);
-    text.put_zeros(
+    text.put("lazyfree_pending_objects", report.node_stats.unfreed_key_count);
+    text.put_zero_fields(
         "used_memory_startup used_memory_lua used_memory_vm_eval \
          used_memory_scripts_eval \
          used_memory_vm_functions used_memory_vm_total used_memory_functions used_memory_scripts \
@@ -194,7 +195,7 @@ fn human_bytes(bytes: u64) -> String {
 }
 
 /// The section `Persistence`. It shows the AOF as on, since every acknowledged write is durable on most replicas.
-fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     text.put("loading", u8::from(cx.health.loading.is_some()));
     if let Some(loading) = cx.health.loading {
         text.put("loading_loaded_perc", loading.percent);
@@ -215,7 +216,7 @@ fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut
     let written = if report.node_stats.disk_full_cores == 0 { "ok" } else { "err" };
     text.put("aof_last_write_status", written);
     text.put("aof_current_size", report.node_stats.log_bytes);
-    text.put_zeros(
+    text.put_zero_fields(
         "rdb_saves rdb_last_cow_size rdb_last_load_keys_expired rdb_last_load_keys_loaded \
          aof_rewrite_scheduled aof_rewrites aof_rewrites_consecutive_failures aof_last_cow_size \
          aof_pending_rewrite aof_buffer_length aof_pending_bio_fsync aof_delayed_fsync \
@@ -223,10 +224,11 @@ fn persistence_section(InfoInputs { cx, report, .. }: InfoInputs<'_>, text: &mut
     );
 }
 
-fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     let (statistics, copies) = (&report.statistics, &report.tracking);
     let [commands, bytes_in, bytes_out] = statistics.rates_per_second;
-    let [channels, patterns, shard_channels] = report.pubsub.hashes.each_ref().map(BTreeSet::len);
+    let [channels, patterns, shard_channels] =
+        report.pubsub.channel_name_hashes.each_ref().map(BTreeSet::len);
     text.put("total_connections_received", statistics.accepted_connections);
     text.put("total_commands_processed", statistics.commands);
     text.put("instantaneous_ops_per_sec", commands);
@@ -254,7 +256,7 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionTe
     for (name, bytes) in [("input", bytes_in), ("output", bytes_out)] {
         text.put(format!("instantaneous_{name}_kbps"), format_ratio(bytes, 1_024));
     }
-    text.put_zeros(
+    text.put_zero_fields(
         "total_net_repl_input_bytes total_net_repl_output_bytes sync_full sync_partial_ok \
          sync_partial_err expired_stale_perc expired_time_cap_reached_count evicted_scripts \
          total_eviction_exceeded_time current_eviction_exceeded_time \
@@ -266,7 +268,8 @@ fn stats_section(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionTe
 }
 
 /// The section `Replication`. Groups replicate, not nodes, so the details are in the section `Raft`.
-fn replication_section(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn replication_section(inputs: InfoInputs<'_>, text: &mut InfoSectionText) {
+    let InfoInputs { cx, listener, .. } = inputs;
     if cx.outage_error(listener.redis_mode).is_some() || cx.health.loading.is_some() {
         // The role is not `slave`, because libraries that see that role reject writes until their next refresh.
         text.put("role", "unavailable");
@@ -276,7 +279,7 @@ fn replication_section(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &m
         text.put("master_port", port);
         text.put("master_link_status", "up");
         text.put("slave_priority", 100);
-        text.put_zeros(
+        text.put_zero_fields(
             "master_last_io_seconds_ago master_sync_in_progress slave_repl_offset slave_read_only",
         );
     } else {
@@ -288,21 +291,21 @@ fn replication_section(InfoInputs { cx, listener, .. }: InfoInputs<'_>, text: &m
     text.put("master_replid2", "0".repeat(40));
     text.put("master_repl_offset", 0);
     text.put("second_repl_offset", -1);
-    text.put_zeros(
+    text.put_zero_fields(
         "repl_backlog_active repl_backlog_size repl_backlog_first_byte_offset repl_backlog_histlen",
     );
 }
 
-fn cpu_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let stats = &cx.view.stats;
+fn cpu_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
+    let stats = &cx.topology.stats;
     for (name, micros) in [("sys", stats.cpu_system.0), ("user", stats.cpu_user.0)] {
         let (seconds, rest) = (micros / 1_000_000, micros % 1_000_000);
         text.put(format!("used_cpu_{name}"), format!("{seconds}.{rest:06}"));
     }
-    text.put_zeros("used_cpu_sys_children used_cpu_user_children");
+    text.put_zero_fields("used_cpu_sys_children used_cpu_user_children");
 }
 
-fn command_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn command_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     for (name, counters) in report.statistics.used_commands() {
         let CommandCounters { calls, total_time, rejected, failed, .. } = counters;
         let (took, mean) = (total_time.0, format_ratio(total_time.0, *calls));
@@ -312,14 +315,14 @@ fn command_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionTe
     }
 }
 
-fn error_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn error_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     for (code, count) in &report.statistics.errors {
         text.put(format!("errorstat_{code}"), format!("count={count}"));
     }
 }
 
 /// The section `Latencystats`. Each percentile is at most an eighth too high.
-fn latency_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn latency_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     for (name, counters) in report.statistics.used_commands() {
         let Some(histogram) = &counters.histogram else { continue };
         let [half, most, nearly_all] = [500, 990, 999].map(|share| histogram.within(share));
@@ -328,14 +331,14 @@ fn latency_stats(InfoInputs { report, .. }: InfoInputs<'_>, text: &mut SectionTe
     }
 }
 
-fn cluster_section(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut SectionText) {
+fn cluster_section(InfoInputs { listener, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
     text.put("cluster_enabled", u8::from(!listener.redis_mode.proxies()));
 }
 
-fn keyspace_section(InfoInputs { key_counts: counts, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let (mean, mut sizes) =
-        (counts.ttl_sum_ms / counts.expiring_keys.max(1), counts.keys_by_database);
-    sizes[0] = sizes.iter().fold((counts.keys, counts.expiring_keys), |rest, size| {
+fn keyspace_section(InfoInputs { key_counts, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
+    let mean = key_counts.ttl_sum_ms / key_counts.expiring_keys.max(1);
+    let mut sizes = key_counts.keys_by_database;
+    sizes[0] = sizes.iter().fold((key_counts.key_count, key_counts.expiring_keys), |rest, size| {
         (rest.0.saturating_sub(size.0), rest.1.saturating_sub(size.1))
     });
     for (database, (keys, expiring)) in sizes.into_iter().enumerate().filter(|(_, size)| size.0 > 0)
@@ -345,8 +348,8 @@ fn keyspace_section(InfoInputs { key_counts: counts, .. }: InfoInputs<'_>, text:
     }
 }
 
-fn raft_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut SectionText) {
-    let view = &cx.view;
+fn raft_section(InfoInputs { cx, .. }: InfoInputs<'_>, text: &mut InfoSectionText) {
+    let view = &cx.topology;
     let led = view.leaders.values().filter(|&&leader| leader == view.node).count();
     text.put("raft_node", view.node);
     text.put("raft_epoch", view.map.epoch);

@@ -1,7 +1,7 @@
 //! `SCAN`, `KEYS`, `RANDOMKEY`, `DBSIZE`, `FLUSHALL`, `FLUSHDB`: commands on the keys of all slots that this node
 //! serves, and `CLUSTER COUNTKEYSINSLOT` and `GETKEYSINSLOT`.
 //!
-//! Slot ranges are read in order, each from the group that serves it at that time. `ReadAhead` overlaps the reads.
+//! Slot ranges are read in order, each from the group that serves it at that time. `SlotRangeReadAhead` overlaps the reads.
 //!
 //! A `SCAN` cursor holds the slot in its lower 14 bits, and the position within the slot above them. The server keeps
 //! no state for it.
@@ -15,12 +15,12 @@ use sunstar_wire::resp::{Reader, Token};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{ExecReply, OwnedCommand, Step, Steps, Traits};
+use crate::plan::{ExecReply, OwnedCommand, StepId, Steps, Traits};
 use crate::protocol::{
-    Args, BAD_REPLY, CallResult, Failure, Handled, PartialEffect, Refusal, Rope, SharedBytes,
+    Args, BAD_REPLY, CallResult, Failure, Handled, PartialExecution, Refusal, Rope, SharedBytes,
     StepResult, Verdict,
 };
-use crate::routing::{MultiStepJob, NO_PREFETCH_TAG, ReadAhead, ReadAheadWindow};
+use crate::routing::{MultiStepJob, NO_READ_AHEAD_TAG, ReadAheadWindow, SlotRangeReadAhead};
 
 /// The number of low bits of a cursor that hold the slot.
 const CURSOR_SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
@@ -28,19 +28,19 @@ const CURSOR_SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 const _: () = assert!(SLOT_COUNT.is_power_of_two(), "slots fill their bits");
 
 /// The maximum bytes of keys that `KEYS` collects while the memory budget is exhausted.
-const OVER_BUDGET_BYTES_MAX: usize = 1 << 20;
+const LOW_MEMORY_KEYS_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of calls to groups that one `SCAN` makes if keys are sparse.
 const SCAN_CALLS_MAX: usize = 16;
 
 /// The number of slot ranges that `KEYS` reads ahead. Each response may be half a MiB.
-const KEYS_READ_AHEAD_RANGES: ReadAheadWindow = ReadAheadWindow::Fixed(32);
+const KEYS_READ_AHEAD_RANGES: ReadAheadWindow = ReadAheadWindow::FixedRangeCount(32);
 
 /// A group's reply to `SCANSLOTS` or `COUNTSLOTS`.
 struct ScanPage {
     /// The slot to continue with, or `SLOT_COUNT` at the end.
     next_slot: u16,
-    /// `SCANSLOTS`: the cursor within `next_slot`. `COUNTSLOTS`: the number of keys.
+    /// In a `SCANSLOTS` reply, where to resume within `next_slot`. In a `COUNTSLOTS` reply, the number of keys.
     cursor_or_count: i64,
     /// The number of keys or slots that are encoded in `items`.
     count: usize,
@@ -73,11 +73,11 @@ impl ScanPage {
 }
 
 impl Steps<'_> {
-    /// Requests the number of keys from slot `from` on, and the first `slots` non-empty slots.
+    /// Sends `COUNTSLOTS`, which counts the keys in slots from `from` on, and lists up to `slots` non-empty slots.
     fn count_keys_from(&mut self, from: u16, slots: u16) {
         if let Some(slot) = self.first_served_slot(from) {
             let tag = self.database.into();
-            self.read(Step { slot, tag }, ["COUNTSLOTS", &slots.to_string()]);
+            self.queue_read(StepId { slot, tag }, ["COUNTSLOTS", &slots.to_string()]);
         }
     }
 
@@ -85,9 +85,9 @@ impl Steps<'_> {
     fn scan_keys_from(&mut self, from: u16, cursor: i64, words: &[Vec<u8>]) {
         let Some(slot) = self.first_served_slot(from) else { return };
         let cursor = if slot.number() == from { cursor } else { 0 };
-        let tag = if cursor == 0 { 0 } else { NO_PREFETCH_TAG };
+        let tag = if cursor == 0 { 0 } else { NO_READ_AHEAD_TAG };
         let (name, cursor) = (b"SCANSLOTS".to_vec(), cursor.to_string().into_bytes());
-        self.read(Step { slot, tag }, [name, cursor].iter().chain(words));
+        self.queue_read(StepId { slot, tag }, [name, cursor].iter().chain(words));
     }
 }
 
@@ -101,18 +101,16 @@ pub(super) fn scan(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let count = count.and_then(|at| args.integer(at + 1).ok()).unwrap_or(10);
     let count_hint = Some(usize::try_from(count).unwrap_or(0));
     let job = Scan { options: words.clone(), count_hint, ..Scan::default() };
-    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_keys_from(slot, position, &words);
-    }))
+    let start = |steps: &mut Steps<'_>| steps.scan_keys_from(slot, position, &words);
+    Ok(gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start))
 }
 
 pub(super) fn keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words = [&b"COUNT"[..], b"10000", b"MATCH", args.at(1)].map(<[u8]>::to_vec);
-    let job =
-        ReadAhead::new(Scan { options: words.to_vec(), ..Scan::default() }, KEYS_READ_AHEAD_RANGES);
-    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
-        steps.scan_keys_from(0, 0, &words);
-    })
+    let scan = Scan { options: words.to_vec(), ..Scan::default() };
+    let job = SlotRangeReadAhead::new(scan, KEYS_READ_AHEAD_RANGES);
+    let start = |steps: &mut Steps<'_>| steps.scan_keys_from(0, 0, &words);
+    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start)
 }
 
 /// A `SCAN` or `KEYS` in flight.
@@ -130,11 +128,12 @@ struct Scan {
 }
 
 impl MultiStepJob for Scan {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
-        let is_over_budget = steps.free_budget == 0 && self.keys.len() > OVER_BUDGET_BYTES_MAX;
+        let is_over_budget =
+            steps.free_memory_bytes == 0 && self.keys.len() > LOW_MEMORY_KEYS_BYTES_MAX;
         if self.count_hint.is_none() && is_over_budget {
-            return Err(Refusal::OverBudget.into());
+            return Err(Refusal::OverMemoryBudget.into());
         }
         self.call_count += 1;
         self.key_count += page.count;
@@ -161,10 +160,9 @@ impl MultiStepJob for Scan {
 }
 
 pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
-    let job = ReadAhead::new(DbSize(0), ReadAheadWindow::All);
-    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
-        steps.count_keys_from(0, 0);
-    })
+    let job = SlotRangeReadAhead::new(DbSize(0), ReadAheadWindow::AllSlotRanges);
+    let start = |steps: &mut Steps<'_>| steps.count_keys_from(0, 0);
+    gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, start)
 }
 
 /// A `DBSIZE` in flight, with the number of keys so far.
@@ -172,7 +170,7 @@ pub(super) fn db_size(gateway: &mut Gateway, state: &mut Connection, args: Args<
 struct DbSize(i64);
 
 impl MultiStepJob for DbSize {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let page = ScanPage::read(&outcome?)?;
         self.0 += page.cursor_or_count;
         steps.count_keys_from(page.next_slot, 0);
@@ -186,11 +184,11 @@ impl MultiStepJob for DbSize {
 
 pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let start_slot = gateway.cx.random.u16(..SLOT_COUNT);
-    let key_seed = gateway.cx.random.u32(..);
-    let search = RandomKey { start_slot, key_seed, has_wrapped: false, key: None };
-    let job = ReadAhead::new(search, ReadAheadWindow::Growing);
+    let random_seed = gateway.cx.random.u32(..);
+    let search = RandomKey { start_slot, random_seed, has_wrapped: false, key: None };
+    let job = SlotRangeReadAhead::new(search, ReadAheadWindow::Growing);
     gateway.router.begin_keyspace_command(&mut gateway.cx, state, args, job, |steps| {
-        // This node may serve no slot from `start_slot` on.
+        // Wrap around to slot 0 if this node serves no slot at or after `start_slot`.
         let from = steps.first_served_slot(start_slot).map_or(0, Slot::number);
         steps.count_keys_from(from, 1);
     })
@@ -200,7 +198,7 @@ pub(super) fn random_key(gateway: &mut Gateway, state: &mut Connection, args: Ar
 #[derive(Debug)]
 struct RandomKey {
     start_slot: u16,
-    key_seed: u32,
+    random_seed: u32,
     /// The search has wrapped around from the last slot to the first.
     has_wrapped: bool,
     key: Option<SharedBytes>,
@@ -219,16 +217,17 @@ impl RandomKey {
 }
 
 impl MultiStepJob for RandomKey {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let reply = outcome?;
         match Reader::new(&reply).token() {
             Ok(Token::Null) => self.search_from(step.slot.number() + 1, steps),
             Ok(Token::Bulk(_)) => self.key = Some(reply),
             _ => {
-                let (page, number) = (ScanPage::read(&reply)?, self.key_seed.to_string());
+                let (page, number) = (ScanPage::read(&reply)?, self.random_seed.to_string());
                 match page.slots()?.first() {
                     Some(&slot) => {
-                        steps.read(Step { slot, tag: NO_PREFETCH_TAG }, ["RANDOMSLOT", &number]);
+                        let step = StepId { slot, tag: NO_READ_AHEAD_TAG };
+                        steps.queue_read(step, ["RANDOMSLOT", &number]);
                     }
                     None => self.search_from(page.next_slot, steps),
                 }
@@ -272,25 +271,26 @@ struct Flush {
 }
 
 impl MultiStepJob for Flush {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         steps.database = u8::try_from(step.tag).expect("each part is a database");
         let taken = outcome.and_then(|reply| {
             // `FLUSHSLOT` returns how many keys are left in the slot.
             if let Ok(Token::Integer(left)) = Reader::new(&reply).token() {
                 self.has_flushed = true;
                 if left > 0 {
-                    steps.write(step, ["FLUSHSLOT"]);
+                    steps.queue_write(step, ["FLUSHSLOT"]);
                 }
                 return Ok(());
             }
             let page = ScanPage::read(&reply)?;
             for slot in page.slots()? {
-                steps.write(Step { slot, ..step }, ["FLUSHSLOT"]);
+                steps.queue_write(StepId { slot, ..step }, ["FLUSHSLOT"]);
             }
             steps.count_keys_from(page.next_slot, SLOT_COUNT);
             Ok(())
         });
-        // Ignore unknown-call errors: before cluster version 3 only database 0 exists. `finish` handles others.
+        // Keep the error for `finish`, unless the group did not know the command. That happens before cluster version
+        // 3, where only database 0 exists, so there is nothing else to flush.
         self.error = taken.err().filter(|it| !it.is_unknown_call()).or(self.error.take());
         Ok(())
     }
@@ -299,7 +299,7 @@ impl MultiStepJob for Flush {
         Some(match self.error.take() {
             None => ExecReply::ok(),
             Some(it) if self.has_flushed => {
-                ExecReply::Error(Failure::partly_executed(PartialEffect::SomeFlushed, it))
+                ExecReply::Error(Failure::partly_executed(PartialExecution::SomeFlushed, it))
             }
             Some(it) => ExecReply::Error(it),
         })
@@ -308,14 +308,14 @@ impl MultiStepJob for Flush {
 
 pub(super) fn count_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let slot = slot_from_number(args.integer(2)?).ok_or("ERR Invalid slot")?;
-    Ok(read_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
+    Ok(send_read_to_slot(gateway, state, slot, &call_of(["COUNTSLOT"])))
 }
 
 pub(super) fn get_keys(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     let count = args.integer(3)?;
     let slot = args.integer(2).ok().and_then(slot_from_number).filter(|_| count >= 0);
     let slot = slot.ok_or("ERR Invalid slot or number of keys")?;
-    Ok(read_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)])))
+    Ok(send_read_to_slot(gateway, state, slot, &call_of([&b"KEYSSLOT"[..], args.at(3)])))
 }
 
 fn slot_from_number(number: i64) -> Option<Slot> {
@@ -323,10 +323,15 @@ fn slot_from_number(number: i64) -> Option<Slot> {
 }
 
 /// Sends a read to one slot, wherever that is led, and answers the current command with its reply.
-fn read_slot(gateway: &mut Gateway, state: &mut Connection, slot: Slot, call: &[u8]) -> Verdict {
-    let call = Scope::of(state.modes.database).around(call).into();
+fn send_read_to_slot(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    slot: Slot,
+    call: &[u8],
+) -> Verdict {
+    let call = Scope::of(state.client_modes.database).around(call).into();
     let traits = Traits::READS | Traits::KEYLESS | Traits::DIRECT | Traits::UNLOGGED;
     let command = state.command().container();
     let work = OwnedCommand::from_call(call, vec![slot], traits);
-    gateway.router.admit_and_begin(&mut gateway.cx, state, command, work)
+    gateway.router.admit_and_begin_command(&mut gateway.cx, state, command, work)
 }

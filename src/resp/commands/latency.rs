@@ -107,7 +107,7 @@ pub(super) fn histogram(gateway: &mut Gateway, state: &mut Connection, args: Arg
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.query_all_cores(state, CoreQuery::Latencies, |cx, parts, writer| {
         let Latencies(events) = merge_latencies(parts);
-        let threshold = cx.stats.parameters.get_u64(Parameter::LatencyThresholdMs);
+        let threshold = cx.stats.node_parameters.get_u64(Parameter::LatencyThresholdMs);
         let mut text = String::new();
         if threshold == 0 {
             text.push_str(

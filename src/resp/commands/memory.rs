@@ -12,14 +12,14 @@ use crate::protocol::{Args, Verdict, WriteFields};
 const WARNING_PERCENT: u64 = 90;
 
 pub(super) fn doctor(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let (used, max) = (gateway.cx.view.stats.state_bytes, gateway.cx.memory_max());
+    let (used, max) = (gateway.cx.topology.stats.state_machine_bytes, gateway.cx.memory_max());
     let percent = used.saturating_mul(100) / max.max(1);
-    let advice = if percent >= WARNING_PERCENT && Eviction::of(&gateway.cx.stored).is_some() {
-        "keys are evicted when it is full (maxmemory-policy)"
-    } else if percent >= WARNING_PERCENT {
-        "writes are refused when it is full: delete keys, or allow more (--memory, maxmemory)"
-    } else {
+    let advice = if percent < WARNING_PERCENT {
         "that is no problem"
+    } else if Eviction::of(&gateway.cx.cluster_settings).is_some() {
+        "keys are evicted when it is full (maxmemory-policy)"
+    } else {
+        "writes are refused when it is full: delete keys, or allow more (--memory, maxmemory)"
     };
     let text = format!(
         "Keys, values and sessions take {used} bytes, {percent} % of what they may: {advice}.\n"
@@ -37,9 +37,10 @@ pub(super) fn malloc_stats(_: &mut Gateway, state: &mut Connection, _: Args<'_>)
 pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     gateway.query_all_cores(state, CoreQuery::Stats, |cx, parts, writer| {
         let report = sum_reports(parts);
-        let (node, resident) = (&report.node_stats, cx.view.stats.resident_bytes);
-        let (used, peak) = (node.state_bytes, report.peak_bytes.max(node.state_bytes));
-        let data = used.saturating_sub(node.working_bytes);
+        let (node, resident) = (&report.node_stats, cx.topology.stats.resident_bytes);
+        let (used, peak) =
+            (node.state_machine_bytes, report.peak_bytes.max(node.state_machine_bytes));
+        let data = used.saturating_sub(node.working_memory_bytes);
         let amounts = [
             ("peak.allocated", peak),
             ("total.allocated", used),
@@ -52,8 +53,8 @@ pub(super) fn statistics(gateway: &mut Gateway, state: &mut Connection, _: Args<
             ("lua.caches", 0),
             ("functions.caches", 0),
             ("overhead.total", used - data),
-            ("keys.count", node.keys),
-            ("keys.bytes-per-key", used / node.replica_keys.max(1)),
+            ("keys.count", node.key_count),
+            ("keys.bytes-per-key", used / node.locally_stored_key_count.max(1)),
             ("dataset.bytes", data),
             ("allocator.allocated", used),
             ("allocator.active", resident),

@@ -35,9 +35,9 @@ mod transaction;
 mod watch;
 
 pub(crate) use client_list::handle_client_request;
-pub(crate) use cluster_queries::serve_broker_batch;
+pub(crate) use cluster_queries::answer_pubsub_broker_batch;
 pub(crate) use config::apply_settings;
 pub use config_table::{invalid_settings, validate_setting};
-pub(crate) use eval::write_queued_script;
+pub(crate) use eval::write_script_call_in_multi;
 pub(crate) use handlers::{ExecutionMode, Handler, execution_mode};
 pub(crate) use sentinel::announce_changes;

@@ -10,11 +10,11 @@ use sunstar_commands::{Command, Flags};
 
 use super::eval::write_script_call;
 use crate::connection::{Connection, ReplyShape};
-use crate::context::{build_call, write_call_prefix};
+use crate::context::{build_call, write_scope_and_name};
 use crate::gateway::Gateway;
-use crate::plan::{BlockingLocation, OwnedCommand, Route, Traits};
+use crate::plan::{BlockingWaitLocation, OwnedCommand, Route, Traits};
 use crate::protocol::{
-    Args, EarlyExit, Handled, KeyError, NOT_AN_INTEGER, ONCE_INNER_INDEX, Verdict, keys,
+    Args, EarlyExit, Handled, KeyError, NOT_AN_INTEGER, ONCE_COMMAND_ARG_INDEX, Verdict, keys,
     unknown_command, wrong_arity,
 };
 use crate::routing::{BlockingCommand, keyspace_prefix};
@@ -26,8 +26,9 @@ pub(super) fn once(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
     let work = build_once_command(gateway, state, inner, args, slots)?;
     let Gateway { router, cx, .. } = gateway;
     let plan = router.admit(cx, state, command, work.summary())?;
-    Ok(if plan.route == Route::Blocking(BlockingLocation::Gateway) {
-        router.advance_wait(cx, state, &BlockingCommand::parse_once(state, inner, args))
+    Ok(if plan.route == Route::Blocking(BlockingWaitLocation::Gateway) {
+        let blocking = BlockingCommand::parse_inside_once_command(state, inner, args);
+        router.advance_wait(cx, state, &blocking)
     } else {
         router.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work)
     })
@@ -39,13 +40,13 @@ fn validate_inner_command(
     state: &Connection,
     args: Args<'_>,
 ) -> Result<(&'static Command, Vec<Slot>), String> {
-    let own = args.skip(ONCE_INNER_INDEX);
+    let own = args.skip(ONCE_COMMAND_ARG_INDEX);
     let container = Command::named(own.at(0)).ok_or_else(|| unknown_command(own))?;
     let inner = container.resolve_subcommand(own.get(1));
     if !inner.arity_ok(own.len()) {
         return Err(wrong_arity(inner.name));
     }
-    // For a write to the whole keyspace, only a cross-group commit can store the reply that `ONCE` needs for retries.
+    // `ONCE` must store the reply for retries. For `FLUSHALL` and the like, only a cross-group transaction can do so.
     let writes_keyspace = inner.has(Flags::KEYSPACE) && !inner.is_read();
     let is_committed = writes_keyspace && gateway.router.policy.is_atomic(state.mode());
     if !(inner.id.is_keyed() || inner.runs_script() || is_committed) {
@@ -59,7 +60,7 @@ fn validate_inner_command(
     if args.at(3).ends_with(b"?") { Err(NOT_AN_INTEGER.to_owned()) } else { Ok((inner, slots)) }
 }
 
-/// Encodes `ONCE` with its `inner` command. The first slot holds the deduplication record, so it decides the commit.
+/// Encodes `inner` wrapped in `ONCE`. `slots[0]` stores the record that detects retries, so it decides the commit.
 fn build_once_command(
     gateway: &mut Gateway,
     state: &mut Connection,
@@ -67,23 +68,23 @@ fn build_once_command(
     args: Args<'_>,
     slots: Vec<Slot>,
 ) -> Result<OwnedCommand, EarlyExit> {
-    let own = args.skip(ONCE_INNER_INDEX);
+    let own = args.skip(ONCE_COMMAND_ARG_INDEX);
     let head = call_of([b"ONCE", args.at(1), args.at(2), args.at(3)]);
-    let mut call = Scope::of(state.modes.database).around(&head);
+    let mut call = Scope::of(state.client_modes.database).around(&head);
     let (rest, source) = if inner.runs_script() {
         (own.skip(2), write_script_call(gateway, state, 0, inner, own)?.source)
     } else if inner.has(Flags::KEYSPACE) {
-        gateway.cx.calls.buffer = keyspace_prefix(0);
+        gateway.cx.calls.head_buffer = keyspace_prefix(0);
         (own, None)
     } else {
-        write_call_prefix(Scope::default(), inner, &mut gateway.cx.calls.buffer);
+        write_scope_and_name(Scope::default(), inner, &mut gateway.cx.calls.head_buffer);
         (own.skip(1), None)
     };
-    call.extend_from_slice(&gateway.cx.calls.buffer);
+    call.extend_from_slice(&gateway.cx.calls.head_buffer);
     let traits = Traits::ONCE
-        | Traits::ANY_KEYS.only_if(inner.runs_script())
+        | Traits::ANY_KEYS.or_empty_unless(inner.runs_script())
         | Traits::from_command(inner, own) & (Traits::ANY_KEYS | Traits::BLOCKS | Traits::KEYSPACE)
-        | Traits::from_slots(inner, own, &slots[1..]);
+        | Traits::from_key_slots(inner, own, &slots[1..]);
     let primary_slot = Some(slots[0]);
     let work =
         OwnedCommand::from_call(build_call(call, rest), slots, traits).with_script_source(source);
@@ -96,5 +97,5 @@ pub(super) fn open_session(gateway: &mut Gateway, state: &mut Connection, _: Arg
     let slot = gateway.cx.keyless_call_slot(state.mode());
     let traits = Traits::KEYLESS | Traits::DIRECT;
     let work = OwnedCommand::from_call(call_of(["SESSION", "OPEN"]).into(), vec![slot], traits);
-    gateway.router.admit_and_begin(&mut gateway.cx, state, command, work)
+    gateway.router.admit_and_begin_command(&mut gateway.cx, state, command, work)
 }

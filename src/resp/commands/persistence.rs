@@ -50,7 +50,7 @@ pub(super) fn wait(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
             writer.array(2);
             writer.integer(1);
         }
-        writer.amount(gateway.cx.view.write_quorum_followers());
+        writer.amount(gateway.cx.topology.write_quorum_followers());
     }))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn replconf(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
     }
     for at in (1..args.len()).step_by(2) {
         if args.is_word(at, "rdb-only") {
-            state.modes.rdb_only = args.is_word(at + 1, "1");
+            state.client_modes.rdb_only = args.is_word(at + 1, "1");
         } else if args.is_word(at, "rdb-filter-only") {
             return state
                 .fail("ERR the file always has all keys: for functions alone, use FUNCTION DUMP");
@@ -73,7 +73,7 @@ pub(super) fn replconf(_: &mut Gateway, state: &mut Connection, args: Args<'_>) 
 }
 
 pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Handled {
-    if !state.modes.rdb_only {
+    if !state.client_modes.rdb_only {
         return Err(NO_REPLICAS.into());
     }
     let (command, user) = (state.command(), state.auth.login.as_ref().map(Login::user));
@@ -81,7 +81,7 @@ pub(super) fn sync(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
     if !user.is_some_and(|user| user.permits(request, Some(KeyAccess::READ))) {
         return Err("NOPERM No permissions to read every key".into());
     }
-    gateway.acl.await_current_users(&mut gateway.cx, state, command)?;
+    gateway.acl.delay_while_acl_is_stale(&mut gateway.cx, state, command)?;
     Ok(gateway.query_all_cores(state, CoreQuery::ExportRdb(state.id), |_, parts, writer| {
         if let CoreReply::RdbExported(Err(cause)) = &parts[0] {
             writer.error(&format!("ERR no file was made: {cause}"));

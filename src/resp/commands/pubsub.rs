@@ -10,7 +10,7 @@ use crate::pubsub::{ReplyFormat, UNSUBSCRIBE_NAMES, route_shard_channels};
 
 pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     // Hold the message behind commands in flight, because subscribers must see the publisher's earlier writes.
-    let is_held = !state.all_answered() && !state.is_exclusive();
+    let is_held = !state.all_answered() && !state.runs_exclusive_command();
     if is_held && !gateway.pubsub.may_defer_publish(state, args.size()) {
         return Ok(Verdict::Wait);
     }
@@ -20,8 +20,8 @@ pub(super) fn publish(gateway: &mut Gateway, state: &mut Connection, args: Args<
         (Kind::Shard, route_shard_channels(&mut gateway.cx, state, args.iter_from(1).take(1))?)
     };
     // Check for backpressure before copying the message, which may be long.
-    if gateway.pubsub.is_congested() {
-        return Ok(gateway.cx.postpone(state));
+    if gateway.pubsub.is_broker_backlog_full() {
+        return Ok(gateway.cx.postpone_current_command(state));
     }
     let batch = Request::Publish(kind, args.at(1), args.at(2)).into();
     if is_held {
@@ -36,18 +36,17 @@ pub(super) fn pubsub_query(
     state: &mut Connection,
     args: Args<'_>,
 ) -> Handled {
+    use Request::{CountSubscribers, ListChannels};
     let kind = subscription_kind(state);
     let (batch, format) = match state.command().id {
-        Id::PUBSUB_NUMPAT => {
-            (Request::ListChannels(Kind::Pattern, b"*").into(), ReplyFormat::NumberOfNames)
-        }
+        Id::PUBSUB_NUMPAT => (ListChannels(Kind::Pattern, b"*").into(), ReplyFormat::NameCount),
         Id::PUBSUB_NUMSUB | Id::PUBSUB_SHARDNUMSUB => (
-            args.iter_from(2).map(|channel| Request::CountSubscribers(kind, channel)).collect(),
+            args.iter_from(2).map(|channel| CountSubscribers(kind, channel)).collect(),
             ReplyFormat::SubscriberCounts(args.iter_from(2).map(Vec::from).collect()),
         ),
         _ => {
             args.check_max_count(3)?;
-            (Request::ListChannels(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
+            (ListChannels(kind, args.get(2).unwrap_or(b"*")).into(), ReplyFormat::Names)
         }
     };
     Ok(gateway.pubsub.query_gateways(&mut gateway.cx, state, batch, format))

@@ -8,8 +8,8 @@ use crate::connection::Connection;
 use crate::context::CoreQuery;
 use crate::gateway::Gateway;
 use crate::protocol::{Args, EarlyExit, Failure, Handled, Refusal, Verdict};
-use crate::routing::{REGISTRY_READ, REGISTRY_WRITE};
-use crate::scripts::Program;
+use crate::routing::{SCRIPT_REGISTRY_READ, SCRIPT_REGISTRY_WRITE};
+use crate::scripts::ScriptOrFunction;
 
 const NO_SCRIPT: Failure = Failure::Refused(Refusal::NoScript);
 
@@ -17,14 +17,14 @@ pub(super) fn script_by_sha(
     gateway: &mut Gateway,
     state: &mut Connection,
     sha: &[u8],
-) -> Result<Program, EarlyExit> {
+) -> Result<ScriptOrFunction, EarlyExit> {
     let mut sha = Name::try_from(sha).map_err(|_| NO_SCRIPT)?;
     sha.make_ascii_lowercase();
     if let Some(program) = gateway.scripts.cache.by_sha.get(&sha) {
         return Ok(program.clone());
     }
-    let words = [REGISTRY_READ, b"SOURCE", &sha];
-    let source = gateway.router.fetch_from_registry(&mut gateway.cx, state, &words)?;
+    let words = [SCRIPT_REGISTRY_READ, b"SOURCE", &sha];
+    let source = gateway.router.query_script_registry(&mut gateway.cx, state, &words)?;
     Ok(gateway.scripts.cache.insert(&source.ok_or(NO_SCRIPT)?)?)
 }
 
@@ -33,19 +33,19 @@ pub(super) fn script_by_source(
     gateway: &mut Gateway,
     state: &mut Connection,
     source: &[u8],
-) -> Result<Program, EarlyExit> {
+) -> Result<ScriptOrFunction, EarlyExit> {
     if let Some(program) = gateway.scripts.cache.by_source.get(source) {
         return Ok(program.clone());
     }
     sunstar_lua::check_syntax(source)?;
     // The script can run unregistered, so do not wait for the script registry's group if that seems down.
-    let words = [REGISTRY_WRITE, b"CACHE", source];
-    if state.prefetch.is_none() && gateway.cx.slot_seems_down(Slot::default()) {
+    let words = [SCRIPT_REGISTRY_WRITE, b"CACHE", source];
+    if state.prefetched_data.is_none() && gateway.cx.slot_seems_down(Slot::default()) {
         gateway.cx.fire_and_forget(Slot::default(), &call_of(words));
         return Ok(gateway.scripts.cache.insert(source)?);
     }
-    match gateway.router.fetch_from_registry(&mut gateway.cx, state, &words) {
-        Err(EarlyExit::Failed(failure)) if failure != Refusal::NoRegistry.into() => {}
+    match gateway.router.query_script_registry(&mut gateway.cx, state, &words) {
+        Err(EarlyExit::Failed(failure)) if failure != Refusal::NoScriptRegistry.into() => {}
         outcome => _ = outcome?,
     }
     Ok(gateway.scripts.cache.insert(source)?)
@@ -53,14 +53,14 @@ pub(super) fn script_by_source(
 
 pub(super) fn load(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
     gateway.scripts.cache.add(args.at(2))?;
-    let words = [REGISTRY_WRITE, b"KEEP", args.at(2)];
-    Ok(gateway.router.pass_to_registry(&mut gateway.cx, state, &words))
+    let words = [SCRIPT_REGISTRY_WRITE, b"KEEP", args.at(2)];
+    Ok(gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words))
 }
 
 pub(super) fn exists(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
     let words: Vec<&[u8]> =
-        [REGISTRY_READ, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
-    gateway.router.pass_to_registry(&mut gateway.cx, state, &words)
+        [SCRIPT_REGISTRY_READ, b"EXISTS"].into_iter().chain(args.iter_from(2)).collect();
+    gateway.router.forward_to_script_registry(&mut gateway.cx, state, &words)
 }
 
 pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
@@ -69,7 +69,7 @@ pub(super) fn show(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>
         Err(EarlyExit::Failed(Failure::Refused(Refusal::NoScript))) => {
             state.fail("NOSCRIPT No matching script.")
         }
-        Err(exit) => state.wait_or_fail(exit),
+        Err(exit) => state.defer_or_fail_command(exit),
     }
 }
 
@@ -77,7 +77,11 @@ pub(super) fn flush(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if args.len() > 3 || args.len() == 3 && !args.is_word(2, "sync") && !args.is_word(2, "async") {
         return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into());
     }
-    gateway.router.fetch_from_registry(&mut gateway.cx, state, &[REGISTRY_WRITE, b"FORGET"])?;
+    gateway.router.query_script_registry(
+        &mut gateway.cx,
+        state,
+        &[SCRIPT_REGISTRY_WRITE, b"FORGET"],
+    )?;
     Ok(gateway.broadcast(state, CoreQuery::FlushScripts))
 }
 

@@ -19,11 +19,11 @@ use sunstar_wire::pubsub::{PubSubReply, Request};
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{AccessMode, ExecReply, Step, Steps};
+use crate::plan::{AccessMode, ExecReply, StepId, Steps};
 use crate::protocol::{Args, CallResult, StepResult, Verdict, encode_request};
 use crate::routing::MultiStepJob;
 
-/// The setting for how long a script across groups must have run before it is killed, and its default in milliseconds.
+/// The setting for how long a cross-group script runs before `SCRIPT KILL` may stop it, and its default in ms.
 pub(super) const BUSY_THRESHOLD: &str = "busy-reply-threshold";
 pub(super) const BUSY_THRESHOLD_MS: &str = "5000";
 
@@ -32,53 +32,58 @@ const KILLED: &[u8] = b"stopped";
 
 pub(super) fn kill(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     let cx = &mut gateway.cx;
-    if cx.view.map.groups.len() == 1 || !cx.rules.has_rehearsals() || !cx.rules.lists_all_clients()
+    if cx.topology.map.groups.len() == 1
+        || !cx.rules.has_rehearsals()
+        || !cx.rules.lists_all_clients()
     {
-        return query_stopped_scripts(gateway, state, gateway.cx.now);
+        return ask_groups_if_script_stopped(gateway, state, gateway.cx.now);
     }
-    let prefetch = state.prefetch.get_or_insert_default();
+    let prefetch = state.prefetched_data.get_or_insert_default();
     let start = *prefetch.started_at.get_or_insert(cx.now);
-    match prefetch.query_response.take() {
-        Some(answer) if answer.names.contains(KILLED) => state.reply_ok(),
-        Some(answer) if answer.match_count == 0 => query_stopped_scripts(gateway, state, start),
-        Some(_) => cx.postpone_briefly(state),
+    match prefetch.pubsub_query_response.take() {
+        Some(it) if it.names.contains(KILLED) => state.reply_ok(),
+        Some(it) if it.match_count == 0 => ask_groups_if_script_stopped(gateway, state, start),
+        Some(_) => cx.postpone_command_briefly(state),
         None => {
             let command = encode_request(["SCRIPT", "STOP", "SINCE", &start.0.to_string()]);
-            gateway.pubsub.prefetch(cx, state, Request::Command(state.client.id, &command).into())
+            let request = Request::Command(state.client.id, &command);
+            gateway.pubsub.query_gateways_then_rerun(cx, state, request.into())
         }
     }
 }
 
-/// Executes `SCRIPT STOP SINCE time` on this core, for the `KILL` that `caller` began at `time`. The response's count
-/// is 1 if an older script is still running here.
+/// Handles the internal `SCRIPT STOP SINCE time`, which passes on to this core the `SCRIPT KILL` that client `caller`
+/// sent at `time`. Replies with a count of 1 if a script from before the kill is still running here.
 pub(super) fn serve_script_kill(gateway: &Gateway, caller: u64, args: Args<'_>) -> PubSubReply {
-    let (cx, killer) = (&gateway.cx, &gateway.router.coordination.script_killer);
+    let (cx, killer) = (&gateway.cx, &gateway.router.txn_context.script_killer);
     let Some(time) = args.get(3).and_then(|it| str::from_utf8(it).ok()?.parse().ok()) else {
         return PubSubReply::default();
     };
     let start = killer.kill_received_at((caller, time), cx.now);
-    let threshold_ms = cx.stored.get(BUSY_THRESHOLD).unwrap_or(BUSY_THRESHOLD_MS).parse::<u64>();
+    let threshold_ms =
+        cx.cluster_settings.get(BUSY_THRESHOLD).unwrap_or(BUSY_THRESHOLD_MS).parse::<u64>();
     // As in Redis, a threshold of 0 means that no script is killed.
     if let Ok(threshold_ms @ 1..) = threshold_ms {
         killer.request_kill(cx.now, Micros(threshold_ms.saturating_mul(1_000)));
     }
     let match_count = gateway.router.has_script_started_by(cx, start).into();
-    let names = killer.has_stopped_since(start).then(|| KILLED.to_vec()).into_iter().collect();
+    let names = killer.stopped_a_script_since(start).then(|| KILLED.to_vec()).into_iter().collect();
     PubSubReply { match_count, names, is_partial: false }
 }
 
-fn query_stopped_scripts(
+fn ask_groups_if_script_stopped(
     gateway: &mut Gateway,
     state: &mut Connection,
     started_at: Time,
 ) -> Verdict {
-    state.prefetch = None;
+    state.prefetched_data = None;
     let job = KillJob { started_at, is_stopped: false };
-    gateway.begin_multi_step(state, AccessMode::Read, job, |steps| {
-        let firsts = steps.view.map.ranges().into_iter().map(|(first, _, group)| (group, first));
+    gateway.begin_multi_step_command(state, AccessMode::Read, job, |steps| {
+        let firsts =
+            steps.topology.map.ranges().into_iter().map(|(first, _, group)| (group, first));
         for slot in firsts.collect::<BTreeMap<_, _>>().into_values().filter_map(Slot::new) {
             if steps.first_served_slot(slot.number()) == Some(slot) {
-                steps.send(Step { slot, tag: 0 }, call_of(["STOPPED"]), true);
+                steps.send(StepId { slot, tag: 0 }, call_of(["STOPPED"]), true);
             }
         }
     })
@@ -92,7 +97,7 @@ struct KillJob {
 }
 
 impl MultiStepJob for KillJob {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let waited_ms = (steps.now.since(self.started_at).0 / 1_000).cast_signed();
         let reply = outcome.ok().and_then(|it| Reply::read(&it));
         self.is_stopped |= matches!(reply, Some(Reply::Integer(ago_ms)) if ago_ms < waited_ms);

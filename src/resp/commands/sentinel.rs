@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use sunstar_base::NodeId;
 use sunstar_wire::resp::Writer;
 
-use super::cluster_queries::share_master_names;
+use super::cluster_queries::broadcast_sentinel_masters;
 use crate::connection::Connection;
 use crate::context::Context;
 use crate::gateway::Gateway;
@@ -14,7 +14,7 @@ use crate::node_wide::choose_master;
 use crate::protocol::{Args, Verdict, WriteFields};
 use crate::pubsub::announce_to_subscribers;
 
-const NO_STANDALONE_LISTENER: &str =
+const NO_PLAIN_LISTENER: &str =
     "ERR Sentinel needs a listener that serves every key: start the nodes with --resp-plain-addr";
 
 /// The master name that is used unless the operator configures others.
@@ -23,7 +23,8 @@ pub(super) const DEFAULT_MASTER_NAME: &str = "mymaster";
 /// The node to name as the master, with its address for this listener's clients.
 fn master_and_address(cx: &Context, listener: Listener) -> Option<(NodeId, (&str, u16))> {
     let node = choose_master(cx)?;
-    Some((node, cx.view.standalone_address(node, cx.listeners.standalone_index(listener))?))
+    let position = cx.listeners.plain_listener_index(listener);
+    Some((node, cx.topology.plain_address(node, position)?))
 }
 
 /// Records the master names that a client asks about, and calls `write` to reply.
@@ -34,9 +35,10 @@ fn sentinel_reply(
     write: impl FnOnce(&Context, Listener, &mut Writer<'_>),
 ) -> Verdict {
     let (cx, listener) = (&mut gateway.cx, state.client.listener);
-    if !cx.listeners.has_standalone() && cx.view.nodes.values().all(|it| it.plain_address.is_none())
+    if !cx.listeners.has_plain_listener()
+        && cx.topology.nodes.values().all(|it| it.plain_address.is_none())
     {
-        return state.fail(NO_STANDALONE_LISTENER);
+        return state.fail(NO_PLAIN_LISTENER);
     }
     cx.update_availability(gateway.acl.users_freshness());
     // Unauthenticated clients must not fill the limited set of remembered master names.
@@ -44,12 +46,12 @@ fn sentinel_reply(
     let new =
         names.iter().filter(|&&name| may_add(name) && gateway.sentinel.remember_master_name(name));
     let new: Vec<String> = new.map(|&name| name.to_owned()).collect();
-    share_master_names(gateway, &new);
+    broadcast_sentinel_masters(gateway, &new);
     state.reply(|writer| write(&gateway.cx, listener, writer))
 }
 
 fn listed_names(cx: &Context) -> impl Iterator<Item = &str> {
-    cx.stored.get(MASTER_NAMES_SETTING).unwrap_or(DEFAULT_MASTER_NAME).split(' ')
+    cx.cluster_settings.get(MASTER_NAMES_SETTING).unwrap_or(DEFAULT_MASTER_NAME).split(' ')
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME`. Without a master the reply is null, and clients ask the next Sentinel.
@@ -67,7 +69,11 @@ pub(super) fn master_addr(
 }
 
 /// `SENTINEL MASTER` fails without a majority, because node-redis asks the next Sentinel only after an error.
-pub(super) fn master(gateway: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Verdict {
+pub(super) fn sentinel_master(
+    gateway: &mut Gateway,
+    state: &mut Connection,
+    args: Args<'_>,
+) -> Verdict {
     let name = args.text(2);
     sentinel_reply(gateway, state, &[&name], |cx, listener, writer| {
         if cx.has_majority() {
@@ -94,8 +100,8 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
         };
         writer.list(other_nodes(cx, listener, master), |(node, address @ (host, port)), writer| {
             let is_unavailable =
-                node == cx.view.node && (cx.health.loading.is_some() || cx.is_stopping);
-            let is_up = cx.view.nodes[&node].is_up && !is_unavailable;
+                node == cx.topology.node && (cx.health.loading.is_some() || cx.is_stopping);
+            let is_up = cx.topology.nodes[&node].is_up && !is_unavailable;
             let flags = if is_up { "slave" } else { "s_down,slave,disconnected" };
             let more = [
                 ("role-reported", "slave"),
@@ -114,17 +120,17 @@ pub(super) fn replicas(gateway: &mut Gateway, state: &mut Connection, args: Args
 
 pub(super) fn sentinels(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     sentinel_reply(gateway, state, &[], |cx, listener, writer| {
-        writer.list(other_nodes(cx, listener, cx.view.node), |(node, address), writer| {
-            let is_up = cx.view.nodes[&node].is_up;
+        writer.list(other_nodes(cx, listener, cx.topology.node), |(node, address), writer| {
+            let is_up = cx.topology.nodes[&node].is_up;
             let flags = if is_up { "sentinel" } else { "s_down,sentinel,disconnected" };
-            write_instance(cx, &cx.view.node_name(node), node, address, flags, &[], writer);
+            write_instance(cx, &cx.topology.node_name(node), node, address, flags, &[], writer);
         });
     })
 }
 
 pub(super) fn check_quorum(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
     sentinel_reply(gateway, state, &[], |cx, _, writer| {
-        let usable = cx.view.nodes.values().filter(|node| node.is_up).count();
+        let usable = cx.topology.nodes.values().filter(|node| node.is_up).count();
         let usable = format!("{usable} usable Sentinels");
         if cx.has_majority() {
             writer
@@ -136,7 +142,7 @@ pub(super) fn check_quorum(gateway: &mut Gateway, state: &mut Connection, _: Arg
 }
 
 pub(super) fn my_id(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let view = &gateway.cx.view;
+    let view = &gateway.cx.topology;
     state.reply(|writer| writer.text(&view.node_name(view.node)))
 }
 
@@ -147,11 +153,12 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
     let names: BTreeSet<String> =
         listed_names(&gateway.cx).map(str::to_owned).chain(master_names.iter().cloned()).collect();
     let has_names = !master_names.is_empty();
-    for (event, addresses) in &update.events {
+    for (event, addresses) in &update.sentinel_events {
         announce_to_subscribers(&mut gateway.cx, event.channel(), has_names, |cx, listener| {
-            let position = cx.listeners.standalone_index(listener);
+            let position = cx.listeners.plain_listener_index(listener);
             let (host, port) = host_and_port(addresses, position).unwrap_or_default();
-            let master = cx.view.standalone_address(update.master, position).unwrap_or_default();
+            let master =
+                cx.topology.plain_address(update.master_node, position).unwrap_or_default();
             let master = format!("{} {}", master.0, master.1);
             let message = |name| match event {
                 SentinelEvent::Failover => format!("{name} {host} {port} {master}"),
@@ -160,34 +167,34 @@ pub(crate) fn announce_changes(gateway: &mut Gateway) {
             names.iter().map(message).collect()
         });
     }
-    if update.has_new_node && gateway.cx.settings.core == 0 {
-        share_master_names(gateway, &master_names);
+    if update.has_node_come_up && gateway.cx.settings.core == 0 {
+        broadcast_sentinel_masters(gateway, &master_names);
     }
 }
 
-/// Returns the nodes with a plain listener, other than `except`, and their addresses for this listener's clients.
+/// Returns the nodes, other than `except`, that serve non-cluster clients, with the addresses that match `listener`.
 fn other_nodes(
     cx: &Context,
     listener: Listener,
     except: NodeId,
 ) -> impl Iterator<Item = (NodeId, (&str, u16))> {
-    let (view, position) = (&cx.view, cx.listeners.standalone_index(listener));
+    let (view, position) = (&cx.topology, cx.listeners.plain_listener_index(listener));
     let others = view.nodes.keys().filter(move |&&node| node != except);
-    others.filter_map(move |&node| Some((node, view.standalone_address(node, position)?)))
+    others.filter_map(move |&node| Some((node, view.plain_address(node, position)?)))
 }
 
 /// Describes the master. If no master is known, this node describes itself, as down.
 fn write_master(cx: &Context, listener: Listener, name: &str, writer: &mut Writer<'_>) {
-    let (own, named) = (cx.view.node, master_and_address(cx, listener));
+    let (own, named) = (cx.topology.node, master_and_address(cx, listener));
     let (node, address) =
-        named.unwrap_or_else(|| (own, cx.view.standalone_address(own, 0).unwrap_or_default()));
+        named.unwrap_or_else(|| (own, cx.topology.plain_address(own, 0).unwrap_or_default()));
     let flags = if named.is_some() { "master" } else { "s_down,o_down,master" };
     let more = [
         ("role-reported", "master"),
-        ("config-epoch", &cx.view.map.epoch.to_string()),
+        ("config-epoch", &cx.topology.map.epoch.to_string()),
         ("num-slaves", &named.map_or(0, |_| other_nodes(cx, listener, node).count()).to_string()),
         ("num-other-sentinels", &other_nodes(cx, listener, own).count().to_string()),
-        ("quorum", &(cx.view.map.nodes.len() / 2 + 1).to_string()),
+        ("quorum", &(cx.topology.map.nodes.len() / 2 + 1).to_string()),
         ("parallel-syncs", "1"),
     ];
     write_instance(cx, name, node, address, flags, &more, writer);
@@ -203,7 +210,7 @@ fn write_instance(
     more: &[(&str, &str)],
     writer: &mut Writer<'_>,
 ) {
-    let (port, id) = (port.to_string(), cx.view.node_name(node));
+    let (port, id) = (port.to_string(), cx.topology.node_name(node));
     let common = [("name", name), ("ip", host), ("port", &port), ("runid", &id), ("flags", flags)];
     writer.map(common.len() + more.len());
     common.iter().chain(more).for_each(|(name, value)| writer.text_field(name, value));

@@ -25,7 +25,7 @@ fn merge_slow_logs(cx: &Context, parts: Vec<CoreReply>) -> Vec<SlowCommand> {
     });
     let mut commands: Vec<_> = commands.flatten().collect();
     commands.cold_sort_by_key(|command| std::cmp::Reverse((command.time, command.id)));
-    commands.truncate(cx.stats.parameters.get_usize(Parameter::SlowCommandsMax));
+    commands.truncate(cx.stats.node_parameters.get_usize(Parameter::SlowCommandsMax));
     commands
 }
 

@@ -31,7 +31,7 @@ enum ArgumentKind {
     Token,
     Value,
     /// A sequence of arguments that belong together.
-    Block(Vec<Argument>),
+    Sequence(Vec<Argument>),
     OneOf(Vec<Argument>),
 }
 
@@ -44,7 +44,7 @@ pub(super) fn write_arguments(command: &Command, writer: &mut Writer<'_>) {
 
 fn arguments_of(&Command { mut synopsis, .. }: &Command) -> Vec<Argument> {
     match parse_group(&mut synopsis) {
-        Argument { name: "", kind: ArgumentKind::Block(all), .. } => all,
+        Argument { name: "", kind: ArgumentKind::Sequence(all), .. } => all,
         one => vec![one],
     }
 }
@@ -73,14 +73,14 @@ impl Argument {
         }
         match kind {
             ArgumentKind::Token | ArgumentKind::Value => writer.text_field("display_text", &name),
-            ArgumentKind::Block(all) | ArgumentKind::OneOf(all) => {
+            ArgumentKind::Sequence(all) | ArgumentKind::OneOf(all) => {
                 writer.field("arguments").list(all, |it, writer| it.write(specs, writer));
             }
         }
     }
 
     fn from_word(word: &'static str) -> Self {
-        let token = is_token(word).then_some(word);
+        let token = is_literal_keyword(word).then_some(word);
         let kind = if token.is_some() { ArgumentKind::Token } else { ArgumentKind::Value };
         Self { name: word, token, kind, is_optional: false, is_repeated: false }
     }
@@ -89,7 +89,7 @@ impl Argument {
     fn kind_name(&self) -> &'static str {
         match self.kind {
             ArgumentKind::Token => "pure-token",
-            ArgumentKind::Block(_) => "block",
+            ArgumentKind::Sequence(_) => "block",
             ArgumentKind::OneOf(_) => "oneof",
             ArgumentKind::Value => type_of_value(self.name),
         }
@@ -142,18 +142,18 @@ fn parse_group(line: &mut &'static str) -> Argument {
         if follows_token {
             argument.token = all.pop().and_then(|before| before.token);
         }
-        follows_token = is_token(word);
+        follows_token = is_literal_keyword(word);
         all.push(argument);
     }
     if all.len() == 1 {
         return all.remove(0);
     }
-    let kind = if is_choice { ArgumentKind::OneOf(all) } else { ArgumentKind::Block(all) };
+    let kind = if is_choice { ArgumentKind::OneOf(all) } else { ArgumentKind::Sequence(all) };
     Argument { name, token: None, kind, is_optional: false, is_repeated: false }
 }
 
 /// Whether a word of a synopsis is a literal token, such as `NX`.
-fn is_token(word: &str) -> bool {
+fn is_literal_keyword(word: &str) -> bool {
     word.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'-'))
 }
 
@@ -177,7 +177,7 @@ mod tests {
         let (least, is_open) = match &argument.kind {
             ArgumentKind::Token => (0, false),
             ArgumentKind::Value => (1, false),
-            ArgumentKind::Block(all) => (
+            ArgumentKind::Sequence(all) => (
                 all.iter().map(|part| min_arity(part).0).sum(),
                 all.iter().any(|part| min_arity(part).1),
             ),
@@ -193,7 +193,7 @@ mod tests {
 
     fn has_key(argument: &Argument) -> bool {
         match &argument.kind {
-            ArgumentKind::Block(all) | ArgumentKind::OneOf(all) => all.iter().any(has_key),
+            ArgumentKind::Sequence(all) | ArgumentKind::OneOf(all) => all.iter().any(has_key),
             ArgumentKind::Token | ArgumentKind::Value => argument.kind_name() == "key",
         }
     }

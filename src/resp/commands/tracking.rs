@@ -14,7 +14,7 @@ use crate::protocol::{Args, Handled, NOT_AN_INTEGER, SYNTAX_ERROR, Verdict, Writ
 use crate::tracking::is_target_found;
 
 const NO_REDIRECT: &str = "ERR The client ID you want redirect to does not exist";
-const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
+const CACHING_NEEDS_TRACKING_ERROR: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or \
     OPTOUT mode enabled";
 
 /// The options of `CLIENT TRACKING ON` or `OFF`.
@@ -158,7 +158,7 @@ pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>
         Some(TrackingMode::Broadcast(prefixes)) => prefixes.clone(),
         _ => BTreeSet::new(),
     };
-    let redirection = state.redirection();
+    let redirection = state.tracking_redirect_id();
     state.reply(|writer| {
         writer.map(3);
         writer.field("flags").text_set(&flags);
@@ -168,12 +168,12 @@ pub(super) fn tracking_info(_: &mut Gateway, state: &mut Connection, _: Args<'_>
 }
 
 pub(super) fn get_redirection(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Verdict {
-    let redirection = state.redirection();
+    let redirection = state.tracking_redirect_id();
     state.reply(|writer| writer.integer(redirection))
 }
 
 pub(super) fn caching(_: &mut Gateway, state: &mut Connection, args: Args<'_>) -> Handled {
-    let tracking = state.tracking.as_mut().ok_or(NOT_TRACKING)?;
+    let tracking = state.tracking.as_mut().ok_or(CACHING_NEEDS_TRACKING_ERROR)?;
     let (wanted, word, mode) = match &args.at(2).to_ascii_lowercase()[..] {
         b"yes" => (TrackingMode::OptIn, "YES", "OPTIN"),
         b"no" => (TrackingMode::OptOut, "NO", "OPTOUT"),

@@ -2,7 +2,7 @@
 
 use crate::connection::{Connection, ReplyShape};
 use crate::gateway::Gateway;
-use crate::plan::{ExecCall, Route, Transaction};
+use crate::plan::{ExecCallState, Route, Transaction};
 use crate::protocol::{Args, Handled, Verdict};
 
 const EXECABORT: &str = "EXECABORT Transaction discarded because of previous errors.";
@@ -11,8 +11,8 @@ pub(super) fn multi(_: &mut Gateway, state: &mut Connection, _: Args<'_>) -> Ver
     if state.multi.queued.is_some() {
         return state.fail("ERR MULTI calls can not be nested");
     }
-    state.multi.queued =
-        Some(Box::new(Transaction { database: state.modes.database, ..Transaction::default() }));
+    let database = state.client_modes.database;
+    state.multi.queued = Some(Box::new(Transaction { database, ..Transaction::default() }));
     state.reply_ok()
 }
 
@@ -43,27 +43,27 @@ pub(super) fn exec(gateway: &mut Gateway, state: &mut Connection, _: Args<'_>) -
         (plan.route != Route::Local).then(|| std::mem::take(&mut transaction.key_commands));
     let may_abort = !watched.is_empty() || transaction.has_publish;
     let goes_first = may_abort || transaction.keyless_commands.is_empty();
-    // A transaction that is sent later is counted under its first command's name, so skip that command here.
+    // Count the commands in the statistics. If sending is deferred, skip the first: it is counted when it is sent.
     for id in transaction.command_ids.iter().skip((!goes_first).into()) {
         cx.stats.statistics.record_nested_calls(id.command(), 1, 0);
     }
     if let Some(work) = work.take_if(|_| goes_first) {
         let is_whole = transaction.keyless_commands.is_empty();
-        let shape = if is_whole { ReplyShape::Transaction } else { ReplyShape::PartialExec };
+        let shape = if is_whole { ReplyShape::Transaction } else { ReplyShape::PartOfExecReplies };
         let status = router.begin_planned_command(cx, state, command, shape, plan, work);
-        if shape == ReplyShape::PartialExec && status == Verdict::InFlight {
-            state.multi.exec =
-                Some(Box::new(transaction.into_exec_progress(ExecCall::InFlight, may_abort)));
+        if shape == ReplyShape::PartOfExecReplies && status == Verdict::InFlight {
+            state.multi.running_exec =
+                Some(Box::new(transaction.into_exec_progress(ExecCallState::InFlight, may_abort)));
         }
         return Ok(status);
     }
     state.reply(|writer| writer.array(transaction.command_count));
     if transaction.command_count > 0 {
-        // The request is attributed to the first command with keys. If there is none, no request is sent.
+        // Statistics count the request under its first command with keys. Without such a command, nothing is sent.
         let first = transaction.command_ids.first().map_or(command, |id| id.command().container());
-        let calls =
-            work.map_or(ExecCall::InFlight, |it| ExecCall::Unsent(first, plan, Box::new(it)));
-        state.multi.exec = Some(Box::new(transaction.into_exec_progress(calls, false)));
+        let calls = work
+            .map_or(ExecCallState::InFlight, |it| ExecCallState::Unsent(first, plan, Box::new(it)));
+        state.multi.running_exec = Some(Box::new(transaction.into_exec_progress(calls, false)));
     }
     Ok(Verdict::Done)
 }

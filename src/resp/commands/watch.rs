@@ -15,14 +15,14 @@ use sunstar_client::Reply;
 
 use crate::connection::Connection;
 use crate::gateway::Gateway;
-use crate::plan::{AccessMode, ExecReply, Step, Steps, WATCHED_BYTES_MAX, WatchedKey, Watchlist};
+use crate::plan::{AccessMode, ExecReply, StepId, Steps, WATCHED_BYTES_MAX, WatchedKey, Watchlist};
 use crate::protocol::{
     Args, BAD_REPLY, CallResult, KeyError, OOM_ERROR, StepResult, Verdict, keys,
 };
 use crate::routing::MultiStepJob;
 
 /// The maximum bytes of watched keys that are exempt from the memory budget.
-const BUDGET_EXEMPT_BYTES: usize = 192 << 10;
+const UNCHARGED_WATCHED_KEY_BYTES: usize = 192 << 10;
 
 /// The tags of the two requests of `WATCH`: reading the keys' versions, and storing placeholders for missing keys.
 const READ_VERSIONS_TAG: u32 = 0;
@@ -38,7 +38,7 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if state.multi.queued.is_some() {
         return state.fail("ERR WATCH inside MULTI is not allowed");
     }
-    // `WATCH` is exclusive, because later reads must not be older than the version tokens that it fetches.
+    // Run `WATCH` with no other command in flight, so that no later read sees data older than the watched versions.
     if !state.all_answered() {
         return Verdict::Wait;
     }
@@ -56,18 +56,18 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
         return gateway.cx.reject(state, command, &error);
     }
     // A key that is watched already keeps its first version token.
-    let (watched, database) = (&mut state.multi.watched, state.modes.database);
+    let (watched, database) = (&mut state.multi.watched, state.client_modes.database);
     let (mut new, mut named, mut bytes) =
         (BTreeMap::<Slot, KeyVersions>::new(), BTreeSet::new(), 0);
     let requested = args.iter_from(1);
     for key in requested.filter(|key| !watched.contains(database, key) && named.insert(*key)) {
-        bytes += Watchlist::size_of(key);
+        bytes += Watchlist::watched_key_bytes(key);
         if watched.bytes + bytes > WATCHED_BYTES_MAX {
             return gateway.cx.reject(state, command, "ERR too many keys are watched");
         }
         new.entry(Slot::of_key(key)).or_default().push((key.to_vec(), None));
     }
-    if watched.bytes + bytes > BUDGET_EXEMPT_BYTES {
+    if watched.bytes + bytes > UNCHARGED_WATCHED_KEY_BYTES {
         if !gateway.cx.budget.can_fit(2 * bytes) {
             return gateway.cx.reject(state, command, OOM_ERROR);
         }
@@ -76,12 +76,12 @@ pub(super) fn watch(gateway: &mut Gateway, state: &mut Connection, args: Args<'_
     if new.is_empty() {
         return state.reply_ok();
     }
-    let watching = PendingWatch { versions: new.clone() };
-    gateway.begin_multi_step(state, AccessMode::Exclusive, watching, |steps| {
+    let watching = PendingWatch { key_versions_by_slot: new.clone() };
+    gateway.begin_multi_step_command(state, AccessMode::Exclusive, watching, |steps| {
         for (slot, versions) in new {
             let keys = versions.iter().map(|(key, _)| &key[..]);
             let words = iter::once(&b"VERSION"[..]).chain(keys);
-            steps.read(Step { slot, tag: READ_VERSIONS_TAG }, words);
+            steps.queue_read(StepId { slot, tag: READ_VERSIONS_TAG }, words);
         }
     })
 }
@@ -91,13 +91,13 @@ type KeyVersions = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 #[derive(Debug)]
 struct PendingWatch {
-    versions: BTreeMap<Slot, KeyVersions>,
+    key_versions_by_slot: BTreeMap<Slot, KeyVersions>,
 }
 
 impl MultiStepJob for PendingWatch {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let Some(Reply::Array(found)) = Reply::read(&outcome?) else { return Err(BAD_REPLY) };
-        let versions = self.versions.get_mut(&step.slot).expect("it was asked");
+        let versions = self.key_versions_by_slot.get_mut(&step.slot).expect("it was asked");
         let unknown = versions.iter_mut().filter(|(_, token)| token.is_none());
         for ((_, token), found) in unknown.zip(found) {
             *token = match found {
@@ -113,7 +113,7 @@ impl MultiStepJob for PendingWatch {
             Some(_) if step.tag == WATCH_MISSING_KEYS_TAG => return Err(BAD_REPLY),
             Some(_) => {
                 let words = iter::once(&b"WATCH"[..]).chain(unknown);
-                steps.write(Step { tag: WATCH_MISSING_KEYS_TAG, ..step }, words);
+                steps.queue_write(StepId { tag: WATCH_MISSING_KEYS_TAG, ..step }, words);
             }
             None => {}
         }
@@ -121,8 +121,8 @@ impl MultiStepJob for PendingWatch {
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        let database = state.modes.database;
-        for (key, version) in mem::take(&mut self.versions).into_values().flatten() {
+        let database = state.client_modes.database;
+        for (key, version) in mem::take(&mut self.key_versions_by_slot).into_values().flatten() {
             let version = version.expect("no step has failed");
             state.multi.watched.add(WatchedKey { database, key, version });
         }

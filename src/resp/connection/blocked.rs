@@ -6,8 +6,8 @@ use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot};
 use sunstar_client::{Applied, Outcome, Rejection};
 use sunstar_commands::{Command, Id};
-use sunstar_txn::envelope::strip_once_envelope;
-use sunstar_txn::guests::JOIN_SUBCOMMAND;
+use sunstar_txn::envelope::strip_at_most_once_envelope;
+use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
 use sunstar_wire::resp::{Protocol, Writer};
 
 use crate::protocol::{SHUTDOWN_ERROR, SharedBytes};
@@ -21,7 +21,7 @@ const OOM_REJECTIONS_MAX: u32 = 16;
 
 /// A blocking command that waits in a group, with the slot and wait ID that identify it there.
 #[derive(Debug)]
-pub(crate) struct GroupWait {
+pub(crate) struct SingleGroupWait {
     pub(crate) slot: Slot,
     pub(crate) id: String,
     /// The blocking command, encoded as a call.
@@ -31,17 +31,17 @@ pub(crate) struct GroupWait {
 /// A connection's blocking command that waits in one group.
 #[derive(Debug)]
 pub(crate) struct BlockedCommand {
-    pub(crate) wait: GroupWait,
-    pub(crate) step_ticket: usize,
+    pub(crate) wait: SingleGroupWait,
+    pub(crate) request_ticket: usize,
     /// Whether the group has reported that the command is blocked, waiting for an element.
     pub(crate) has_waited: bool,
     /// How many of the blocking command's requests in a row the group has rejected for lack of memory.
     pub(crate) oom_rejections: u32,
     pub(crate) cancel_reason: Option<CancelReason>,
     /// Whether the command may go on blocking at the gateway if its keys turn out to be in several groups.
-    pub(crate) may_move_to_gateway: bool,
-    /// The encoded `JoinTxnRequest`, if a client that waits on several groups is joining the queue of one key.
-    pub(crate) queue_join_request: Option<Vec<u8>>,
+    pub(crate) allows_cross_group_wait: bool,
+    /// If the client is blocked on keys of several groups: its encoded request to share another client's pop transaction.
+    pub(crate) key_queue_join_request: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(crate) enum WaitOutcome {
         is_stored_in_group: bool,
     },
     /// The group no longer has a record of the blocking command.
-    RecordMissing,
+    WaiterUnknownToGroup,
     Rejected(Rejection),
     UnknownOutcome,
 }
@@ -86,7 +86,7 @@ impl WaitOutcome {
             Outcome::Applied(it) if it.value.starts_with(b"+WAITING") => Self::Waiting,
             Outcome::Applied(it) if it.value.starts_with(b"+CANCELLED") => Self::Cancelled,
             Outcome::Applied(it) if Signal::in_reply(it.value) == Some(Signal::WaitForgotten) => {
-                Self::RecordMissing
+                Self::WaiterUnknownToGroup
             }
             Outcome::Applied(it) => Self::Replied {
                 reply: it.value.to_vec().into(),
@@ -98,15 +98,15 @@ impl WaitOutcome {
     }
 }
 
-impl GroupWait {
-    pub(crate) fn encode_block_step(&self, step: &str) -> Vec<u8> {
+impl SingleGroupWait {
+    pub(crate) fn encode_block_subcommand(&self, step: &str) -> Vec<u8> {
         [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
     }
 
     /// The command's own timeout; `None` if it waits for ever.
     pub(crate) fn timeout(&self) -> Option<Micros> {
         let call = arguments_of(&self.command)?;
-        let args = strip_once_envelope(unscoped(&call));
+        let args = strip_at_most_once_envelope(unscoped(&call));
         let (text, unit) = match Command::by_name(args.first()?)?.id {
             Id::BLMPOP | Id::BZMPOP => (args.get(1)?, 1e6),
             Id::XREAD | Id::XREADGROUP => {
@@ -122,22 +122,22 @@ impl GroupWait {
 
 impl BlockedCommand {
     pub(crate) fn next_call(&self) -> Vec<u8> {
-        let GroupWait { id, command, .. } = &self.wait;
-        match (self.has_waited, &self.queue_join_request, self.cancel_reason) {
-            (false, Some(join_request), _) => {
-                [&call_of([b"BLOCK", JOIN_SUBCOMMAND, id.as_bytes(), join_request])[..], command]
-                    .concat()
+        let SingleGroupWait { id, command, .. } = &self.wait;
+        match (self.has_waited, &self.key_queue_join_request, self.cancel_reason) {
+            (false, Some(request), _) => {
+                let head = call_of([b"BLOCK", JOIN_TXN_SUBCOMMAND, id.as_bytes(), request]);
+                [&head[..], command].concat()
             }
-            (false, None, _) => self.wait.encode_block_step("START"),
-            (true, _, Some(_)) => self.wait.encode_block_step("CANCEL"),
-            (true, _, None) => self.wait.encode_block_step("RENEW"),
+            (false, None, _) => self.wait.encode_block_subcommand("START"),
+            (true, _, Some(_)) => self.wait.encode_block_subcommand("CANCEL"),
+            (true, _, None) => self.wait.encode_block_subcommand("RENEW"),
         }
     }
 
     /// Whether a client blocked on several groups failed to join, or has left, one key's wait queue. It then goes on
     /// waiting at the gateway.
-    pub(crate) fn is_queue_join_rejected(&self, progress: &WaitOutcome) -> bool {
-        self.queue_join_request.is_some()
+    pub(crate) fn is_out_of_key_queue(&self, progress: &WaitOutcome) -> bool {
+        self.key_queue_join_request.is_some()
             && match progress {
                 WaitOutcome::Cancelled => true,
                 WaitOutcome::Rejected(_) => !self.has_waited,
@@ -148,11 +148,11 @@ impl BlockedCommand {
             }
     }
 
-    /// Returns the command as a RESP request, with each `$` resolved, if `reply` means that the gateway must take over
-    /// the wait.
-    pub(crate) fn request_for_gateway_wait(&self, reply: &[u8]) -> Option<Vec<u8>> {
+    /// Rebuilds the blocking command as RESP if `reply` says that a key is now in another group, so that the gateway
+    /// can wait across groups. Each `$` stream ID is replaced by the ID that it stood for.
+    pub(crate) fn command_for_cross_group_wait(&self, reply: &[u8]) -> Option<Vec<u8>> {
         let signal = Signal::in_reply(reply)
-            .filter(|_| self.may_move_to_gateway && self.cancel_reason.is_none());
+            .filter(|_| self.allows_cross_group_wait && self.cancel_reason.is_none());
         let Signal::SlotElsewhere { stream_ids } = signal? else { return None };
         let ids: Vec<_> =
             stream_ids.split(|&byte| byte == b' ').filter(|id| !id.is_empty()).collect();

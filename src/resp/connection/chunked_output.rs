@@ -13,7 +13,7 @@ pub(crate) const CHUNK_BYTES: usize = 512 << 10;
 /// A connection's queue of long replies, which are sent in chunks before the rest of its output.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkedOutput {
-    /// The replies, each with whether the driver is to report when the socket has taken its last byte.
+    /// The queued replies. The flag asks for a notification once the reply is completely written to the socket.
     replies: VecDeque<(LongReply, bool)>,
     bytes: usize,
 }
@@ -39,7 +39,7 @@ impl ChunkedOutput {
     }
 
     /// Asks the driver to report when the last byte queued so far has been written.
-    pub(crate) fn request_write_notice(&mut self) {
+    pub(crate) fn notify_when_written(&mut self) {
         self.replies.back_mut().expect("something is withheld").1 = true;
     }
 

@@ -24,19 +24,19 @@ pub(crate) struct Client {
     pub(crate) library_version: Vec<u8>,
     /// Whether the client has sent `CLIENT CAPA redirect`. Only the filters of `CLIENT LIST` and `KILL` use it.
     pub(crate) supports_redirect: bool,
-    pub(crate) sentinel_usage: SentinelUsage,
+    pub(crate) sentinel_usage: SentinelClientDetector,
 }
 
 /// Whether a client's commands so far show that it uses the node as a Sentinel or as a data server.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SentinelUsage {
+pub(crate) struct SentinelClientDetector {
     pub(crate) sent_sentinel_command: bool,
-    /// The client has sent a command that StackExchange.Redis sends only to data servers. That library starts Sentinel
-    /// and data connections with `SENTINEL MASTERS`, but only the latter with `CLIENT` and `CONFIG`.
+    /// Whether the client treats this as a data connection. StackExchange.Redis sends `SENTINEL MASTERS` on Sentinel
+    /// and data connections alike, so only commands such as `CLIENT` and `CONFIG` tell them apart.
     sent_data_command: bool,
 }
 
-impl SentinelUsage {
+impl SentinelClientDetector {
     /// Records that the client has sent this command, or one of its subcommands.
     pub(crate) const fn record_command(&mut self, container: Id) {
         match container {
@@ -78,7 +78,7 @@ impl Client {
             library: Vec::new(),
             library_version: Vec::new(),
             supports_redirect: false,
-            sentinel_usage: SentinelUsage::default(),
+            sentinel_usage: SentinelClientDetector::default(),
         }
     }
 }
@@ -90,7 +90,7 @@ pub(crate) struct Auth {
     /// When the client connected or sent `RESET`. From then on it has a limited time to log in.
     pub(crate) login_wait_start: Time,
     /// When the client's commands started waiting for this node to get the current ACL users, or to reach a majority.
-    pub(crate) blocked_since: Option<Time>,
+    pub(crate) awaiting_acl_since: Option<Time>,
 }
 
 /// The per-connection options that a client has set. `RESET` restores the defaults.

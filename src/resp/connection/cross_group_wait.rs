@@ -17,14 +17,14 @@ pub(crate) struct CrossGroupWait {
     pub(crate) cancel_reason: Option<CancelReason>,
     /// The stream ID that each `$` stands for, once that is known.
     pub(crate) last_stream_ids: Option<Vec<Vec<u8>>>,
-    /// The ID prefix of the client's per-group key watchers, and the start time that orders it among blocked clients.
-    /// Both are set when the first watcher is created.
+    /// The blocked client registers a watcher in each group that has one of its keys. This is their common ID prefix,
+    /// and the time that orders the client among other blocked ones. Set with the first watcher.
     pub(crate) id_and_start_time: Option<(String, WallTime)>,
-    pub(crate) watchers: Vec<KeyWatcher>,
+    pub(crate) key_watchers: Vec<KeyWatcher>,
     /// The number of per-group key watchers created for this blocked command, used to give each a unique ID.
-    pub(crate) watchers_created: u32,
+    pub(crate) created_watcher_count: u32,
     /// The number of trailing keys whose wait queues the client has not joined, because a group seems down.
-    pub(crate) unwatched_keys: usize,
+    pub(crate) unwatched_key_count: usize,
     /// Whether other blocked clients may pop on this client's behalf, and vice versa (`routing/waiting/shared_pops.rs`).
     pub(crate) may_share_pops: bool,
 }
@@ -33,25 +33,26 @@ pub(crate) struct CrossGroupWait {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum WaitPhase {
     #[default]
-    New,
+    NotStarted,
     /// The streams' last entries are read, to resolve each `$`.
     ResolvingStreamIds,
     /// The keys are being read, to find one with an element.
     CheckingKeys,
-    /// The command runs without waiting, on some or on all of its keys.
+    /// The blocking command is being tried once without blocking, on some or all of its keys.
     Executing {
         has_all_keys: bool,
     },
-    /// The command runs without blocking on the keys up to this position, and also pops for the clients queued on that key.
+    /// A non-blocking attempt is running on the command's keys up to this index. It also pops elements for the other
+    /// clients that are blocked on the key at that index.
     SharedPop(usize),
     /// The client waits in the group's own queue for the key at this position.
     InKeyQueue(usize),
-    /// The command has timed out, and one atomic read checks whether any of its source keys exists.
+    /// The blocking command has timed out, and one last atomic read checks that all the keys it pops from are empty.
     ConfirmingEmpty,
     /// The command runs once more at its timeout.
     FinalAttempt,
-    Watching,
-    /// The command is tried again in a moment, because a group is down or too old for watchers.
+    WatchingKeys,
+    /// The command is retried shortly, because a group is down, or its version cannot queue cross-group waiters.
     BackingOff,
 }
 
@@ -60,13 +61,14 @@ pub(crate) enum WaitPhase {
 pub(crate) struct KeyWatcher {
     pub(crate) slot: Slot,
     pub(crate) id: String,
-    /// The indexes of the awaited keys among the command's keys. Empty if it awaits the reply stored by `ONCE`.
+    /// Which of the command's keys are watched, by index. Empty while waiting for the stored reply of a command that is
+    /// wrapped in the at-most-once command `ONCE`.
     pub(crate) key_positions: Vec<usize>,
-    /// The encoded blocking command, for whose keys this watcher waits.
+    /// The encoded blocking command, such as `BLPOP`, that names the keys to wait for.
     pub(crate) command: Vec<u8>,
-    /// The ticket of the watcher's request in flight, which is answered on a wakeup or when it must be renewed.
-    pub(crate) ticket: Option<usize>,
+    /// The ID of the pending request to the group, which is answered when a key is ready or the wait must be renewed.
+    pub(crate) request_ticket: Option<usize>,
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
     /// Whether this call was sent after the blocking command's timeout, and so sees every earlier write.
-    pub(crate) is_final_call: bool,
+    pub(crate) was_sent_after_timeout: bool,
 }

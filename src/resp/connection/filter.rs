@@ -19,20 +19,20 @@ use crate::protocol::{Args, SYNTAX_ERROR};
 const FLAG_LETTERS: &str = "ABEIMNOPRSTUbcdeirtux";
 
 /// The only capability letter that the `CAPA` filter accepts.
-const REDIRECT_CAPABILITY: &str = "r";
+const CAPA_REDIRECT_LETTER: &str = "r";
 
 /// Selects the clients that meet all of its criteria.
 #[derive(Clone, Debug)]
-pub(crate) struct Filter {
+pub(crate) struct ClientFilter {
     /// The criteria, each with whether it must hold or (`NOT-`) must not. A later one replaces an earlier one of its kind.
-    criteria: Vec<(Criterion, bool)>,
+    criteria: Vec<(FilterCriterion, bool)>,
     /// The ID of the requesting client, if `SKIPME` applies.
-    skipped_id: Option<u64>,
+    skipme_client_id: Option<u64>,
 }
 
 /// One condition on a client. `None` matches no client: it stands for a malformed address or a replication type.
 #[derive(Clone, Debug)]
-enum Criterion {
+enum FilterCriterion {
     Ids(BTreeSet<u64>),
     IsSubscriber(Option<bool>),
     Address(Option<SocketAddr>),
@@ -49,54 +49,57 @@ enum Criterion {
     IdleSecondsMin(u64),
 }
 
-impl Filter {
+impl ClientFilter {
     /// The filter of the old form, `CLIENT KILL address`.
     pub(crate) fn from_address(text: &str) -> Self {
-        Self { criteria: vec![(Criterion::Address(text.parse().ok()), true)], skipped_id: None }
+        let criteria = vec![(FilterCriterion::Address(text.parse().ok()), true)];
+        Self { criteria, skipme_client_id: None }
     }
 
     /// Parses the filter of a `CLIENT LIST` or `KILL`, which the client with the ID `me` has sent.
     pub(crate) fn parse(args: Args<'_>, me: u64, users: &Users) -> Result<Self, String> {
         let kills = args.is_word(1, "kill");
         let (mut filter, mut rest) =
-            (Self { criteria: Vec::new(), skipped_id: kills.then_some(me) }, args.skip(2));
+            (Self { criteria: Vec::new(), skipme_client_id: kills.then_some(me) }, args.skip(2));
         while rest.len() >= 2 {
             let (option, mut length) = (rest.text(0).to_ascii_uppercase(), 2);
             let must_hold = !option.starts_with("NOT-");
             match option.as_str() {
-                "SKIPME" if rest.is_word(1, "yes") => filter.skipped_id = Some(me),
-                "SKIPME" if rest.is_word(1, "no") => filter.skipped_id = None,
+                "SKIPME" if rest.is_word(1, "yes") => filter.skipme_client_id = Some(me),
+                "SKIPME" if rest.is_word(1, "no") => filter.skipme_client_id = None,
                 "ID" | "NOT-ID" => {
                     let ids = read_ids(rest.skip(1), kills || !must_hold)?;
                     length = 1 + ids.len();
-                    filter.require(Criterion::Ids(ids.into_iter().collect()), must_hold);
+                    filter
+                        .set_criterion(FilterCriterion::Ids(ids.into_iter().collect()), must_hold);
                 }
-                _ => filter.require(Criterion::parse(&option, rest.at(1), users)?, must_hold),
+                _ => filter
+                    .set_criterion(FilterCriterion::parse(&option, rest.at(1), users)?, must_hold),
             }
             rest = rest.skip(length);
         }
         if rest.len() == 0 { Ok(filter) } else { Err(SYNTAX_ERROR.to_owned()) }
     }
 
-    fn require(&mut self, criterion: Criterion, must_hold: bool) {
+    fn set_criterion(&mut self, criterion: FilterCriterion, must_hold: bool) {
         self.criteria
             .retain(|old| (discriminant(&old.0), old.1) != (discriminant(&criterion), must_hold));
         self.criteria.push((criterion, must_hold));
     }
 
     pub(crate) fn has_id_or_address(&self) -> bool {
-        let mut criteria = self.criteria.iter();
-        criteria.any(|it| matches!(it, (Criterion::Ids(_) | Criterion::Address(_), true)))
+        use FilterCriterion::{Address, Ids};
+        self.criteria.iter().any(|it| matches!(it, (Ids(_) | Address(_), true)))
     }
 
     pub(crate) fn matches(&self, connection: &Connection, now: Time) -> bool {
         !connection.is_closed
-            && self.skipped_id != Some(connection.client.id)
+            && self.skipme_client_id != Some(connection.client.id)
             && self.criteria.iter().all(|(it, must_hold)| it.matches(connection, now) == *must_hold)
     }
 }
 
-impl Criterion {
+impl FilterCriterion {
     /// Parses one criterion. `option` is in upper case, and may begin with `NOT-`.
     fn parse(option: &str, value: &[u8], users: &Users) -> Result<Self, String> {
         let (name, text) =
@@ -126,7 +129,7 @@ impl Criterion {
             "LIB-VER" => Self::LibraryVersion(value.to_vec()),
             "DB" => Self::Database(read_database(option, value)?),
             "FLAGS" => Self::Flags(letters(FLAG_LETTERS)?),
-            "CAPA" => Self::Capabilities(letters(REDIRECT_CAPABILITY)?),
+            "CAPA" => Self::Capabilities(letters(CAPA_REDIRECT_LETTER)?),
             "MAXAGE" if name == option => Self::AgeSecondsMin(read_seconds("maxage", value)?),
             "IDLE" if name == option => Self::IdleSecondsMin(read_seconds("idle", value)?),
             _ => return Err(SYNTAX_ERROR.to_owned()),
@@ -149,10 +152,10 @@ impl Criterion {
             Self::Name(name) => is_called(&client.name, name),
             Self::Library(name) => is_called(&client.library, name),
             Self::LibraryVersion(name) => is_called(&client.library_version, name),
-            Self::Database(database) => *database == connection.modes.database,
+            Self::Database(database) => *database == connection.client_modes.database,
             Self::Flags(letters) => letters.chars().all(|it| flags_of(connection).contains(it)),
             Self::Capabilities(letters) => {
-                letters != REDIRECT_CAPABILITY || client.supports_redirect
+                letters != CAPA_REDIRECT_LETTER || client.supports_redirect
             }
             Self::AgeSecondsMin(seconds) => connection.age(now) >= *seconds,
             Self::IdleSecondsMin(seconds) => connection.idle_time(now) >= *seconds,

@@ -23,13 +23,13 @@ pub(crate) struct Input {
     pub(crate) buffer: Vec<u8>,
     pub(crate) offset: usize,
     /// The received bytes that follow `buffer`.
-    pub(crate) backlog: Backlog,
+    pub(crate) backlog: InputBacklog,
     pub(crate) parser: RequestParser,
     pub(crate) long_command: Option<Box<LongCommand>>,
     /// The offset of the current command in the bytes of its pipelined batch.
     pub(crate) command_offset: usize,
-    /// The `MOVED` error that the client has got for each slot. It is repeated until no input is left.
-    pub(crate) moved_errors: BTreeMap<Slot, String>,
+    /// The `MOVED` error sent for each slot. The rest of the buffered pipeline gets the same error for that slot.
+    pub(crate) moved_error_by_slot: BTreeMap<Slot, String>,
     /// The bytes of commands that were executed since the client last read a reply.
     pub(crate) executed_bytes: usize,
     pub(crate) is_paused: bool,
@@ -39,16 +39,16 @@ pub(crate) struct Input {
 
 /// Input that was read ahead. It is chunked, so that appending and consuming never move the other bytes.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub(crate) struct InputBacklog {
     chunks: VecDeque<Vec<u8>>,
-    bytes: usize,
+    buffered_bytes: usize,
     memory_charge: MemoryCharge,
 }
 
 impl Input {
     /// How many received bytes are not executed yet.
     pub(crate) const fn backlog(&self) -> usize {
-        self.buffer.len() - self.offset + self.backlog.bytes
+        self.buffer.len() - self.offset + self.backlog.buffered_bytes
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -72,8 +72,8 @@ impl Input {
     /// Moves the backlog's first chunk to `buffer`, and returns its length.
     pub(crate) fn refill(&mut self, budget: &MemoryBudget) -> usize {
         let chunk = self.backlog.chunks.pop_front().unwrap_or_default();
-        self.backlog.bytes -= chunk.len();
-        self.backlog.memory_charge = budget.charge(self.backlog.bytes);
+        self.backlog.buffered_bytes -= chunk.len();
+        self.backlog.memory_charge = budget.charge(self.backlog.buffered_bytes);
         self.extend(&chunk);
         chunk.len()
     }
@@ -92,14 +92,14 @@ impl Input {
     }
 }
 
-impl Backlog {
+impl InputBacklog {
     pub(crate) const fn is_empty(&self) -> bool {
-        self.bytes == 0
+        self.buffered_bytes == 0
     }
 
     fn push(&mut self, mut bytes: &[u8], budget: &MemoryBudget) {
-        self.bytes += bytes.len();
-        self.memory_charge = budget.charge(self.bytes);
+        self.buffered_bytes += bytes.len();
+        self.memory_charge = budget.charge(self.buffered_bytes);
         while !bytes.is_empty() {
             if self.chunks.back().is_none_or(|last| last.len() == CHUNK_BYTES_MAX) {
                 self.chunks.push_back(Vec::with_capacity(CHUNK_BYTES_MAX));

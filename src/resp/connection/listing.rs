@@ -30,7 +30,7 @@ impl Connection {
             self.age(now),
             self.idle_time(now),
             flags_of(self),
-            self.modes.database,
+            self.client_modes.database,
             self.multi.queued.as_ref().map_or(-1, |queued| queued.len().cast_signed()),
             self.multi.watched.len(),
             self.input.backlog()
@@ -41,7 +41,7 @@ impl Connection {
             self.memory_usage() + size_of::<Connection>(),
             self.last_command.map_or("NULL", |called| called.name),
             text(self.user_name()),
-            self.redirection(),
+            self.tracking_redirect_id(),
             self.replies.protocol.number(),
             text(&self.client.library),
             text(&self.client.library_version),
@@ -51,7 +51,7 @@ impl Connection {
 
 pub(super) fn flags_of(client: &Connection) -> String {
     let flags = [
-        (client.modes.is_monitor, 'O'),
+        (client.client_modes.is_monitor, 'O'),
         (client.subscriber.is_some(), 'P'),
         (client.multi.queued.is_some(), 'x'),
         (client.is_blocked(), 'b'),
@@ -59,9 +59,9 @@ pub(super) fn flags_of(client: &Connection) -> String {
         (client.tracking.as_ref().is_some_and(|it| it.is_redirect_broken()), 'R'),
         (client.has_bcast_tracking(), 'B'),
         (client.is_closing, 'c'),
-        (client.modes.read_only, 'r'),
-        (client.modes.no_evict, 'e'),
-        (client.modes.no_touch, 'T'),
+        (client.client_modes.read_only, 'r'),
+        (client.client_modes.no_evict, 'e'),
+        (client.client_modes.no_touch, 'T'),
     ];
     let set: String =
         flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).collect();

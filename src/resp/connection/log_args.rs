@@ -13,18 +13,17 @@ const ARGUMENT_BYTES_MAX: usize = 128;
 const KEPT_ARGS_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum buffer capacity in bytes that an idle connection retains.
-const IDLE_CAPACITY_MAX: usize = 512;
+const REUSED_BUFFER_BYTES_MAX: usize = 512;
 
-/// The arguments of one command, truncated and without passwords: each is a four-byte length, then at most
-/// `ARGUMENT_BYTES_MAX` bytes. They are decoded lazily, because under load most commands are slow and few entries are
-/// read.
+/// One command's arguments, truncated and without passwords: each is a four-byte length, then at most
+/// `ARGUMENT_BYTES_MAX` bytes. They stay encoded, because under load the slow log is written far more than read.
 #[derive(Clone, Debug)]
-pub(crate) struct LogArgs(Vec<u8>);
+pub(crate) struct RedactedCommandArgs(Vec<u8>);
 
-impl LogArgs {
+impl RedactedCommandArgs {
     pub(crate) fn new(id: Id, args: Args<'_>) -> Self {
         let mut bytes = Vec::new();
-        encode_args(id, args, LOGGED_ARGUMENTS_MAX, &mut bytes);
+        encode_truncated_args(id, args, LOGGED_ARGUMENTS_MAX, &mut bytes);
         Self(bytes)
     }
 
@@ -46,7 +45,7 @@ impl LogArgs {
 pub(crate) struct InFlightArgs {
     /// Each command's reply position, ascending, and the offset of its arguments in `bytes`.
     offsets_by_position: Vec<(u64, usize)>,
-    /// The encoded `LogArgs` of all commands.
+    /// The encoded `RedactedCommandArgs` of all commands.
     bytes: Vec<u8>,
     /// The previous batch's command and byte counts, used to preallocate for the next.
     previous_batch_size: (usize, usize),
@@ -56,7 +55,7 @@ impl InFlightArgs {
     /// Discards the recorded arguments, once their commands have completed.
     pub(super) fn clear(&mut self) {
         let previous_batch_size = (self.offsets_by_position.len(), self.bytes.len());
-        if self.bytes.capacity() > IDLE_CAPACITY_MAX {
+        if self.bytes.capacity() > REUSED_BUFFER_BYTES_MAX {
             *self = Self { previous_batch_size, ..Self::default() };
         }
         self.offsets_by_position.clear();
@@ -71,20 +70,20 @@ impl InFlightArgs {
         self.offsets_by_position.push((position, self.bytes.len()));
         let has_capacity = self.bytes.len() < KEPT_ARGS_BYTES_MAX;
         let shown = if has_capacity { LOGGED_ARGUMENTS_MAX } else { 2.min(args.len()) };
-        encode_args(id, args, shown, &mut self.bytes);
+        encode_truncated_args(id, args, shown, &mut self.bytes);
     }
 
-    pub(crate) fn get(&self, position: u64) -> Option<LogArgs> {
+    pub(crate) fn get(&self, position: u64) -> Option<RedactedCommandArgs> {
         let offsets = &self.offsets_by_position;
         let at = offsets.binary_search_by_key(&position, |&(position, _)| position).ok()?;
         let end = offsets.get(at + 1).map_or(self.bytes.len(), |&(_, start)| start);
-        Some(LogArgs(self.bytes[offsets[at].1..end].to_vec()))
+        Some(RedactedCommandArgs(self.bytes[offsets[at].1..end].to_vec()))
     }
 }
 
-/// Encodes at most `count` arguments as in `LogArgs`. If there are more, the last one says how many.
+/// Encodes at most `count` arguments as in `RedactedCommandArgs`. If there are more, the last one says how many.
 #[inline]
-fn encode_args(id: Id, args: Args<'_>, count: usize, encoded: &mut Vec<u8>) {
+fn encode_truncated_args(id: Id, args: Args<'_>, count: usize, encoded: &mut Vec<u8>) {
     let mut take = |argument: &[u8]| {
         let length = u32::try_from(argument.len()).expect("arguments are far below 4 GiB");
         encoded.extend_from_slice(&length.to_le_bytes());
@@ -137,12 +136,12 @@ mod tests {
         visit(sunstar_commands::Command::named(args.at(0)).expect("a command").id, args)
     }
 
-    fn arg_texts(args: &LogArgs) -> Vec<String> {
+    fn arg_texts(args: &RedactedCommandArgs) -> Vec<String> {
         args.arguments().into_iter().map(|bytes| String::from_utf8(bytes).expect("text")).collect()
     }
 
     fn logged_args(line: &str) -> Vec<String> {
-        arg_texts(&with_parsed_args(line, LogArgs::new))
+        arg_texts(&with_parsed_args(line, RedactedCommandArgs::new))
     }
 
     #[test]

@@ -16,26 +16,27 @@ use sunstar_base::Slot;
 use sunstar_client::{Completion, Outcome, Place, Rejection};
 
 use super::pending::Pending;
-use crate::plan::{AccessMode, OrderScope};
+use crate::plan::{AccessMode, PipelineOrderScope};
 
-/// The largest mean reply size, in bytes, for which reads go through the Raft log. Replicas hash and store each reply.
-/// Once a frame's replies exceed a megabyte, its remaining commands need another round trip.
+/// Pipelined reads go through the Raft log only while their replies average at most this many bytes. Larger ones cost
+/// too much: replicas hash and store each reply, and each megabyte of replies needs another round trip.
 const MEAN_REPLY_BYTES_MAX: usize = 4 << 10;
 
 /// The state that decides whether a connection's pipelined reads go through the Raft log with its writes.
 #[derive(Debug, Default)]
-pub(crate) struct LoggedReads {
+pub(crate) struct ReadsViaLogPolicy {
     /// Whether a write followed a read of its slot in this batch. Becomes `expects_writes` when the batch ends.
-    pub(crate) saw_write_after_read: bool,
+    pub(crate) saw_read_then_write_of_slot: bool,
     /// Whether reads go through the Raft log even if no write precedes them, because writes are likely to follow.
     pub(crate) expects_writes: bool,
     /// Whether the mean reply size of the last batch with reads exceeded [`MEAN_REPLY_BYTES_MAX`].
     pub(crate) has_large_replies: bool,
-    /// The state for retrying commands; present while a batch with logged reads is in flight.
+    /// What is needed to retry a pipeline. Set while it is in flight with reads that go through the Raft log.
     pub(crate) retry_state: Option<Box<PipelineRetry>>,
 }
 
-/// The state for retrying a pipeline with its reads outside the Raft log, if the group refuses the log entry.
+/// What is needed to resend a pipeline whose reads were logged with its writes, if the group refuses that log entry.
+/// The retry sends the reads as ordinary reads.
 #[derive(Debug, Default)]
 pub(crate) struct PipelineRetry {
     pub(crate) raw_commands: Vec<u8>,
@@ -45,14 +46,15 @@ pub(crate) struct PipelineRetry {
     pub(crate) is_retrying: bool,
 }
 
-impl LoggedReads {
+impl ReadsViaLogPolicy {
     pub(super) fn memory_usage(&self) -> usize {
         self.retry_state.as_ref().map_or(0, |fallback| fallback.raw_commands.len())
     }
 
-    /// Updates the heuristics when a batch ends. `reply_size`: the mean bytes per reply, if the batch had reads.
-    pub(super) fn end_batch(&mut self, reply_size: Option<usize>) {
-        self.expects_writes = std::mem::take(&mut self.saw_write_after_read);
+    /// After a pipelined batch, updates the hints that decide whether later reads go through the Raft log. `reply_size`
+    /// is the mean bytes per reply, if the batch had reads.
+    pub(super) fn update_heuristics(&mut self, reply_size: Option<usize>) {
+        self.expects_writes = std::mem::take(&mut self.saw_read_then_write_of_slot);
         if let Some(size) = reply_size {
             self.has_large_replies = size > MEAN_REPLY_BYTES_MAX;
         }
@@ -61,8 +63,8 @@ impl LoggedReads {
 
     /// Stops sending reads through the Raft log, because no input is left. The next command may be a lone read, which
     /// must not cost a disk write.
-    pub(crate) const fn end_pipeline(&mut self) {
-        (self.saw_write_after_read, self.expects_writes) = (false, false);
+    pub(crate) const fn stop_reads_via_log(&mut self) {
+        (self.saw_read_then_write_of_slot, self.expects_writes) = (false, false);
     }
 
     /// Records a command's outcome. If it should be retried, returns the error to report in case a retry is impossible.
@@ -79,7 +81,7 @@ impl LoggedReads {
 impl PipelineRetry {
     fn rejection(&mut self, pending: &Pending, completion: &Completion<'_>) -> Option<Rejection> {
         use Rejection::{DiskFull, MemoryFull, SessionsFull};
-        let is_read = pending.access.mode == AccessMode::LoggedRead;
+        let is_read = pending.access.mode == AccessMode::ReadViaLog;
         let is_keyed = pending.command.id.is_keyed();
         match completion.outcome {
             // A read has no effect, so it can be retried even if its outcome is unknown.
@@ -92,16 +94,21 @@ impl PipelineRetry {
                 }
             }
             _ => {
-                self.maybe_executed.push((pending.access.slot, pending.index));
+                self.maybe_executed.push((pending.access.slot, pending.reply_position));
                 None
             }
         }
     }
 
-    /// Whether a later command that must follow `pending` may have been executed, so that `pending` cannot be repeated.
-    pub(crate) fn later_command_may_have_run(&self, pending: &Pending, order: OrderScope) -> bool {
-        self.maybe_executed.iter().any(|&(slot, position)| {
-            (order != OrderScope::None || slot == pending.access.slot) && position > pending.index
-        })
+    /// Whether retrying `pending` could break the pipeline's order, because a later command may already have run.
+    pub(crate) fn later_command_may_have_run(
+        &self,
+        pending: &Pending,
+        order: PipelineOrderScope,
+    ) -> bool {
+        let is_ordered = |slot| order != PipelineOrderScope::None || slot == pending.access.slot;
+        self.maybe_executed
+            .iter()
+            .any(|&(slot, index)| is_ordered(slot) && index > pending.reply_position)
     }
 }

@@ -15,17 +15,17 @@ pub(crate) const COMMAND_TOO_LARGE: &str =
     "ERR command exceeds maximum allowed size (client-query-buffer-limit)";
 
 /// Up to this size in bytes, the buffer grows only with what has arrived, whatever lengths were announced.
-const LAZY_GROWTH_BYTES_MAX: usize = 2 << 20;
+const LAZY_BUFFER_GROWTH_BYTES_MAX: usize = 2 << 20;
 
 /// Up to this size in bytes, the buffer doubles and may move. Beyond it, capacity for the longest command is reserved.
-const DOUBLING_BYTES_MAX: usize = 8 << 20;
+const BUFFER_DOUBLING_BYTES_MAX: usize = 8 << 20;
 
 /// The limits on the size of a long command.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SizeLimits<'a> {
     pub(crate) argument_max: usize,
     pub(crate) command_max: usize,
-    pub(crate) budget: &'a MemoryBudget,
+    pub(crate) memory_budget: &'a MemoryBudget,
 }
 
 /// A long command, from its first bytes until it is executed.
@@ -78,7 +78,8 @@ impl LongCommand {
                 }
                 if stream.is_finished() {
                     let PartialArgs { buffer, ranges, .. } = std::mem::take(collected);
-                    *self = Self::Complete(ranges, SharedBytes::with_budget(buffer, limits.budget));
+                    let bytes = SharedBytes::charged_to_budget(buffer, limits.memory_budget);
+                    *self = Self::Complete(ranges, bytes);
                 }
             }
             Self::Refused(stream) => *bytes = &bytes[stream.skip(bytes)?.0..],
@@ -121,21 +122,21 @@ impl PartialArgs {
         if end > limits.command_max {
             return Err(COMMAND_TOO_LARGE);
         }
-        if !limits.budget.can_fit(end - self.buffer.len()) {
+        if !limits.memory_budget.can_fit(end - self.buffer.len()) {
             return Err(OOM_ERROR);
         }
         let length = self.buffer.len() + bytes.len();
-        if length > self.buffer.capacity() && length > LAZY_GROWTH_BYTES_MAX {
+        if length > self.buffer.capacity() && length > LAZY_BUFFER_GROWTH_BYTES_MAX {
             let max = match end {
                 _ if is_last => end,
-                ..=DOUBLING_BYTES_MAX => 2 * end,
+                ..=BUFFER_DOUBLING_BYTES_MAX => 2 * end,
                 // Reserving extra capacity is cheap, because pages that are never written use no physical memory.
-                _ => limits.command_max.min(limits.budget.limit).max(end),
+                _ => limits.command_max.min(limits.memory_budget.limit).max(end),
             };
             self.buffer.try_reserve_exact(max - self.buffer.len()).map_err(|_| OOM_ERROR)?;
         }
         self.buffer.extend_from_slice(bytes);
-        self.memory_charge = limits.budget.charge(length + size_of_val(&self.ranges[..]));
+        self.memory_charge = limits.memory_budget.charge(length + size_of_val(&self.ranges[..]));
         Ok(())
     }
 

@@ -18,9 +18,9 @@ pub(crate) struct LongReply {
     /// The rest of the reply, in the RESP3 form in which groups store it.
     unconverted: VecDeque<SharedBytes>,
     /// The aggregates that have begun, each with the number of its values that are still to come.
-    open_aggregates: Vec<(ElementLayout, usize)>,
-    bytes_left: usize,
-    /// How many bytes at the reply's beginning were sent already, to probe a half-closed client.
+    unfinished_aggregates: Vec<(ElementLayout, usize)>,
+    remaining_bytes: usize,
+    /// How many of the reply's first bytes were sent ahead, to test whether a half-closed client is still connected.
     pub(crate) bytes_already_sent: usize,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct LongReply {
 enum ElementLayout {
     Unchanged,
     /// The elements are two-element arrays, whose headers are dropped.
-    Flattened,
+    FlattenedPairs,
     /// Every two consecutive values are wrapped in an array.
     WrappedInPairs,
 }
@@ -37,8 +37,13 @@ enum ElementLayout {
 impl LongReply {
     /// A long reply that is given in the RESP3 form in which groups store it.
     pub(crate) fn from_resp3(reply: Rope, protocol: Protocol) -> Self {
-        let bytes_left = reply.len();
-        Self { protocol, unconverted: reply.into_pieces().into(), bytes_left, ..Self::default() }
+        let remaining_bytes = reply.len();
+        Self {
+            protocol,
+            unconverted: reply.into_pieces().into(),
+            remaining_bytes,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn bulk(value: SharedBytes) -> Self {
@@ -48,28 +53,28 @@ impl LongReply {
 
     /// A long reply whose bytes are in the connection's protocol already.
     pub(crate) fn from_encoded<const N: usize>(pieces: [SharedBytes; N]) -> Self {
-        let bytes_left = pieces.iter().map(|piece| piece.len()).sum();
-        Self { ready_chunks: pieces.into(), bytes_left, ..Self::default() }
+        let remaining_bytes = pieces.iter().map(|piece| piece.len()).sum();
+        Self { ready_chunks: pieces.into(), remaining_bytes, ..Self::default() }
     }
 
     /// Roughly how many bytes are left to send; zero exactly at the reply's end.
     pub(crate) const fn remaining_bytes(&self) -> usize {
-        self.bytes_left
+        self.remaining_bytes
     }
 
     /// Converts and takes out the reply's next part, of about `size` bytes.
     pub(crate) fn next_chunk(&mut self, size: usize) -> Result<Vec<u8>, ReadError> {
-        let mut part = Vec::with_capacity(size.min(self.bytes_left) + 64);
+        let mut part = Vec::with_capacity(size.min(self.remaining_bytes) + 64);
         while part.len() < size {
             if let Some(piece) = self.ready_chunks.pop_front() {
                 let count = piece.len().min(size - part.len());
                 part.extend_from_slice(&piece[..count]);
-                self.bytes_left -= count;
+                self.remaining_bytes -= count;
                 if count < piece.len() {
                     self.ready_chunks.push_front(piece.slice(count..piece.len()));
                 }
             } else if let Some(piece) = self.unconverted.pop_front() {
-                let count = self.convert_tokens(&piece, &mut part, size)?;
+                let count = self.convert_resp_tokens(&piece, &mut part, size)?;
                 if count < piece.len() {
                     self.unconverted.push_front(piece.slice(count..piece.len()));
                 }
@@ -82,7 +87,7 @@ impl LongReply {
     }
 
     /// Converts tokens until `part` is full or a string is too long for it. Returns the number of bytes consumed.
-    fn convert_tokens(
+    fn convert_resp_tokens(
         &mut self,
         piece: &SharedBytes,
         part: &mut Vec<u8>,
@@ -95,7 +100,7 @@ impl LongReply {
             let (bytes, mut writer) =
                 (&piece[start..reader.position()], Writer::new(part, self.protocol));
             if self.begin_value(token, &mut writer) {
-                self.bytes_left -= bytes.len();
+                self.remaining_bytes -= bytes.len();
                 continue;
             }
             match token {
@@ -106,15 +111,15 @@ impl LongReply {
                 Token::Bulk(_) | Token::Integer(_) => writer.encoded(bytes),
                 _ => writer.resp3(bytes)?,
             }
-            self.bytes_left -= bytes.len();
+            self.remaining_bytes -= bytes.len();
         }
         Ok(reader.position())
     }
 
     /// Counts a value towards its enclosing array or map. If it is an aggregate itself, writes its header and returns true.
     fn begin_value(&mut self, token: Token<'_>, writer: &mut Writer<'_>) -> bool {
-        while self.open_aggregates.pop_if(|(_, left)| *left == 0).is_some() {}
-        let parent = self.open_aggregates.last_mut().map(|(children, left)| {
+        while self.unfinished_aggregates.pop_if(|(_, left)| *left == 0).is_some() {}
+        let parent = self.unfinished_aggregates.last_mut().map(|(children, left)| {
             *left -= 1;
             (*children, *left)
         });
@@ -123,12 +128,12 @@ impl LongReply {
         }
         let is_resp2 = self.protocol == Protocol::Resp2;
         let own = match token {
-            Token::Array(count) if matches!(parent, Some((ElementLayout::Flattened, _))) => {
+            Token::Array(count) if matches!(parent, Some((ElementLayout::FlattenedPairs, _))) => {
                 (ElementLayout::Unchanged, count)
             }
             Token::Pairs(count) if is_resp2 => {
                 writer.array(2 * count);
-                (ElementLayout::Flattened, count)
+                (ElementLayout::FlattenedPairs, count)
             }
             Token::NestedMap(count) if is_resp2 => {
                 writer.array(count);
@@ -148,7 +153,7 @@ impl LongReply {
             }
             _ => return false,
         };
-        self.open_aggregates.push(own);
+        self.unfinished_aggregates.push(own);
         true
     }
 }
@@ -178,7 +183,7 @@ mod tests {
         line(format!("{head}{count}"));
         for at in 0..values {
             if head == "*+" && at % 2 == 0 {
-                rope.tail().extend_from_slice(b"*2\r\n");
+                rope.tail_buffer().extend_from_slice(b"*2\r\n");
             }
             push_random_value(random, depth - 1, rope);
         }

@@ -29,22 +29,24 @@ mod subscriber;
 mod tracking;
 
 pub(crate) use attempts::TIMEOUT_REPLY;
-pub(crate) use blocked::{BlockedCommand, CancelReason, GroupWait, OUTAGE_WAIT_MAX, WaitOutcome};
+pub(crate) use blocked::{
+    BlockedCommand, CancelReason, OUTAGE_WAIT_MAX, SingleGroupWait, WaitOutcome,
+};
 pub(crate) use chunked_output::CHUNK_BYTES;
 pub(crate) use client::Client;
 pub(crate) use cross_group_wait::{CrossGroupWait, KeyWatcher, WaitPhase};
-pub(crate) use filter::Filter;
+pub(crate) use filter::ClientFilter;
 pub use input::READ_AHEAD_MAX;
 pub(crate) use input::SHORT_COMMAND_MAX;
-pub(crate) use log_args::{LogArgs, is_secret};
+pub(crate) use log_args::{RedactedCommandArgs, is_secret};
 pub(crate) use long_command::{COMMAND_TOO_LARGE, LongCommand, SizeLimits};
 pub(crate) use long_reply::{LongReply, SHORT_REPLY_BYTES_MAX};
 pub(crate) use pacing::ClientPhase;
-pub(crate) use pending::{DeferredPublish, DeferredReply, Pending, ReplyShape, SequencerCall};
-pub(crate) use pipeline_batch::UnsentWork;
+pub(crate) use pending::{DeferredPublish, DeferredReply, Pending, ReplyShape, SequencerRequest};
+pub(crate) use pipeline_batch::UnsentWorkKind;
 pub(crate) use pop_reply::PopReply;
 pub(crate) use queue::{
-    IN_FLIGHT_COMMANDS_MAX, Queue, QueueReason, QueuedCommand, WINDOW_MIN, is_outage,
+    CommandQueue, IN_FLIGHT_COMMANDS_MAX, QueueReason, QueuedCommand, WINDOW_MIN, is_outage,
 };
 pub(crate) use registry::Connections;
 pub(crate) use replies::ReplyMode;
@@ -52,6 +54,6 @@ pub use replies::UNREAD_MAX;
 pub(crate) use state::Connection;
 pub(crate) use subscriber::Subscriber;
 pub(crate) use tracking::{
-    ExecutionInfo, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of,
+    CommandTrackingInfo, StaleKeys, Tracking, TrackingMode, TrackingOptions, prefix_of,
     write_invalidation,
 };

@@ -10,7 +10,7 @@ impl Connection {
     }
 
     pub(crate) const fn awaits_invalidations(&self) -> bool {
-        matches!(&self.tracking, Some(tracking) if tracking.own_writes.is_waiting)
+        matches!(&self.tracking, Some(tracking) if tracking.own_writes.awaits_invalidations)
     }
 
     /// Whether the connection has a write in flight, other than one that must run alone.
@@ -18,36 +18,37 @@ impl Connection {
         self.batch.in_flight > 0 && self.batch.used_slots.command_count(AccessMode::Write) > 0
     }
 
-    /// Keeps the next reply behind the invalidations of the writes in flight.
+    /// Holds back the next reply until the client has been sent the cache invalidations for its own writes in flight.
     #[inline]
-    pub(crate) fn hold_for_invalidations(&mut self) {
+    pub(crate) fn hold_reply_for_invalidations(&mut self) {
         if self.tracking.is_some()
             && self.is_writing()
             && !self.multi.is_in_exec
             && let Some(tracking) = &mut self.tracking
         {
-            let placeholder = &mut tracking.own_writes.placeholder_reply;
-            placeholder.get_or_insert_with(|| self.replies.reserve_position());
+            let placeholder = &mut tracking.own_writes.placeholder_reply_position;
+            placeholder.get_or_insert_with(|| self.replies.reserve_reply_position());
         }
     }
 
-    /// Called once all commands in flight have completed. Returns whether the connection must wait for invalidations.
+    /// Returns whether the connection, with all its commands done, must wait for its writes' cache invalidations.
     #[inline]
     pub(crate) fn maybe_await_invalidations(&mut self) -> bool {
         self.own_writes().is_some_and(|writes| {
-            writes.is_waiting |= writes.placeholder_reply.is_some() || !writes.groups.is_empty();
-            writes.is_waiting
+            writes.awaits_invalidations |=
+                writes.placeholder_reply_position.is_some() || !writes.groups.is_empty();
+            writes.awaits_invalidations
         })
     }
 
-    /// Releases the replies that waited for invalidations. If some may be missing, first invalidates the client's whole
-    /// cache.
+    /// Releases the replies that were held back until the client's cache invalidations arrived. If some invalidations
+    /// may have been missed, first invalidates the client's whole cache.
     pub(crate) fn release_held_replies(&mut self) {
         let Some(writes) = self.own_writes().map(std::mem::take) else { return };
         if writes.must_invalidate_all {
             self.invalidate_keys(None);
         }
-        if let Some(gap) = writes.placeholder_reply {
+        if let Some(gap) = writes.placeholder_reply_position {
             self.replies.fill_reserved(gap, true, |_| {});
         }
     }

@@ -6,24 +6,24 @@ use sunstar_commands::Command;
 use sunstar_wire::pubsub::{Batch, Recipients};
 use sunstar_wire::resp::Writer;
 
-use crate::plan::{Access, AccessMode, Step};
+use crate::plan::{AccessMode, SlotAccess, StepId};
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{Failure, UNANSWERED_WRITE, write_encoded, write_failure};
+use crate::protocol::{Failure, UNANSWERED_WRITE_FAILURE, write_encoded, write_failure};
 
 /// A command in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pending {
     pub(crate) connection: ConnectionId,
     /// The position of the command's reply in its connection's sequence of replies.
-    pub(crate) index: u64,
+    pub(crate) reply_position: u64,
     /// The reply is not sent, because of `CLIENT REPLY`.
     pub(crate) no_reply: bool,
-    pub(crate) shape: ReplyShape,
+    pub(crate) reply_shape: ReplyShape,
     pub(crate) command: &'static Command,
-    pub(crate) access: Access,
+    pub(crate) access: SlotAccess,
     /// The command's database. The connection may have selected another since.
     pub(crate) database: u8,
-    pub(crate) batch_offset: usize,
+    pub(crate) command_input_offset: usize,
     pub(crate) start: Time,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Pending {
 #[derive(Debug)]
 pub(crate) struct DeferredReply {
     pub(crate) connection: ConnectionId,
-    pub(crate) position: u64,
+    pub(crate) reply_position: u64,
     pub(crate) no_reply: bool,
     pub(crate) command: &'static Command,
     pub(crate) started_at: Time,
@@ -41,7 +41,7 @@ pub(crate) struct DeferredReply {
 #[derive(Debug)]
 pub(crate) struct DeferredPublish {
     pub(crate) reply: DeferredReply,
-    pub(crate) audience: Recipients,
+    pub(crate) recipients: Recipients,
     pub(crate) batch: Batch,
 }
 
@@ -51,39 +51,39 @@ pub(crate) enum ReplyShape {
     Ok,
     Number,
     /// The reply is the outcome's value, or null if the key is missing.
-    Value,
+    ValueOrNull,
     /// The outcome holds the encoded reply, which is passed on.
     Raw,
     /// The outcome holds the reply to `EXEC`, whose null is a null array.
     Transaction,
     /// The outcome holds the replies to some of a transaction's commands. The gateway executes the others.
-    PartialExec,
+    PartOfExecReplies,
     /// The outcome goes to the multi-step command with this number.
     JobStep {
         job_id: u64,
-        step: Step,
+        step_id: StepId,
     },
-    /// The outcome is not a reply: it goes to one of the per-slot watchers of a client that is blocked across groups.
-    Watcher,
-    /// The outcome goes to the sequencer, which sent the call to keep a cross-group pipeline in order.
-    ToSequencer(SequencerCall),
+    /// The result is not sent to the client. It belongs to one slot's wait of a command blocked on several groups.
+    ToKeyWatcher,
+    /// The result goes not to the client but to the `PipelineSequencer`, which keeps a pipeline in order across groups.
+    ToPipelineSequencer(SequencerRequest),
 }
 
-/// A call sent by the sequencer, which orders cross-group pipelines by locking their keys.
+/// A request sent by the sequencer: the component that locks keys to keep a pipeline in order across Raft groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SequencerCall {
+pub(crate) enum SequencerRequest {
     /// A pipelined command, by its index among the commands that its connection last sent together.
     Command(usize),
     /// A lock-free read, by its index among those sent together. Its reply says when its keys last changed.
     OptimisticRead(usize),
-    /// A request to wait in a group's lock queue, for the pipeline lock with this nonce.
+    /// A pipeline's request to queue for key locks that others hold. The number is the ID of the pipeline's lock.
     JoinLockQueue(u64),
-    /// A request to lock one group's keys. Holds the pipeline lock's nonce, and the group's index in that lock.
-    Lock(u64, u32),
+    /// A request to lock a pipeline's keys in one group: the lock's ID, and an index into the lock's list of groups.
+    LockGroupKeys(u64, u32),
 }
 
 impl Pending {
-    /// Whether the request belongs to a blocking command. No other request is in flight with exclusive access.
+    /// Whether this is a blocking command such as `BLPOP`. Only those are pending with `AccessMode::Exclusive`.
     pub(crate) fn is_blocking(&self) -> bool {
         self.access.mode == AccessMode::Exclusive
     }
@@ -95,20 +95,20 @@ impl Pending {
             Outcome::Unknown(_) if is_planted(PlantedBug::UncertainInvitesRetry) => {
                 write_failure(&Failure::Rejected(Rejection::TimedOut), writer);
             }
-            Outcome::Unknown(_) => write_failure(&UNANSWERED_WRITE, writer),
+            Outcome::Unknown(_) => write_failure(&UNANSWERED_WRITE_FAILURE, writer),
         }
     }
 
     fn write_success(&self, applied: &Applied<'_>, writer: &mut Writer<'_>) {
-        match self.shape {
+        match self.reply_shape {
             ReplyShape::Ok
-            | ReplyShape::PartialExec
+            | ReplyShape::PartOfExecReplies
             | ReplyShape::JobStep { .. }
-            | ReplyShape::Watcher
-            | ReplyShape::ToSequencer(_) => writer.ok(),
+            | ReplyShape::ToKeyWatcher
+            | ReplyShape::ToPipelineSequencer(_) => writer.ok(),
             ReplyShape::Number => writer.integer(applied.number),
-            ReplyShape::Value if applied.effect == Effect::Done => writer.bulk(applied.value),
-            ReplyShape::Value => writer.null(),
+            ReplyShape::ValueOrNull if applied.effect == Effect::Done => writer.bulk(applied.value),
+            ReplyShape::ValueOrNull => writer.null(),
             ReplyShape::Transaction if applied.value == b"_\r\n" => writer.null_array(),
             ReplyShape::Raw | ReplyShape::Transaction => write_encoded(applied.value, writer),
         }

@@ -7,21 +7,21 @@ use sunstar_client::Completion;
 use sunstar_placement::ShardMap;
 
 use super::log_args::InFlightArgs;
-use super::logged_reads::LoggedReads;
-use super::pacing::ClientPacing;
+use super::logged_reads::ReadsViaLogPolicy;
+use super::pacing::ClosedLoopDetector;
 use super::pending::{DeferredPublish, Pending};
-use super::queue::{IN_FLIGHT_COMMANDS_MAX, Queue, QueueReason};
+use super::queue::{CommandQueue, IN_FLIGHT_COMMANDS_MAX, QueueReason};
 use super::replies::Replies;
 use crate::plan::{
-    Access, AccessMode, AccessSet, BatchRouting, CallKind, CommitSharing, OrderScope, Plan, Route,
-    Traits,
+    AccessMode, AccessSet, BatchRouting, CommitSharing, OneGroupCallKind, PipelineOrderScope, Plan,
+    Route, SlotAccess, Traits,
 };
 
 /// The maximum writes in a connection's first pipelined batch. The limit doubles while replies are small.
-const INITIAL_WRITES_MAX: usize = 64;
+const FIRST_BATCH_WRITES_MAX: usize = 64;
 
 /// The maximum reads in a connection's first pipelined batch. It is low because replies may be as large as values.
-const INITIAL_READS_MAX: usize = 16;
+const FIRST_BATCH_READS_MAX: usize = 16;
 
 /// The maximum reads in any pipelined batch. Large values may follow small ones, and all replies are in memory at once.
 const BATCH_READS_MAX: usize = 128;
@@ -37,24 +37,24 @@ pub(crate) struct PipelineBatch {
     /// The number of commands that have not completed.
     pub(crate) in_flight: usize,
     pub(crate) used_slots: AccessSet,
-    pub(crate) logged_reads: LoggedReads,
-    pub(crate) pacing: ClientPacing,
+    pub(crate) reads_via_log: ReadsViaLogPolicy,
+    pub(crate) pacing: ClosedLoopDetector,
     /// The arguments of the batch's commands, for the slow log.
-    pub(crate) logged_args: InFlightArgs,
+    pub(crate) slow_log_args: InFlightArgs,
     /// How the commands are kept in order. It is set before the first command is added.
-    pub(crate) order: OrderScope,
-    /// The shard map. It is set only while commands are added under `OrderScope::Group`, and if several groups own slots.
+    pub(crate) order_scope: PipelineOrderScope,
+    /// The shard map. It is set only while commands are added under `PipelineOrderScope::WithinGroup`, and if several groups own slots.
     shard_map: Option<Rc<ShardMap>>,
     /// The commands that wait to be sent; `None` until one has been queued.
-    pub(crate) queue: Option<Box<Queue>>,
+    pub(crate) queue: Option<Box<CommandQueue>>,
     /// The `PUBLISH` commands that wait for the rest of the pipelined batch. They count as in flight.
     pub(crate) deferred_publishes: Vec<DeferredPublish>,
     pub(super) routing: BatchRouting,
-    /// The value of `routing()` while no command is in flight. It shows whether the last batch spanned several groups.
-    idle_routing: BatchRouting,
+    /// What `routing()` returns between pipelined batches. It remembers whether the last one spanned several groups.
+    routing_between_batches: BatchRouting,
     /// The number of the batch's commands whose slot differs from that of its first command.
-    other_slot_count: usize,
-    first_access: Access,
+    commands_outside_first_slot: usize,
+    first_command_access: SlotAccess,
     reply_bytes: usize,
     /// The bytes to preallocate for this batch's replies: the size of the previous batch's replies, up to a limit.
     reply_capacity: usize,
@@ -68,37 +68,42 @@ impl Default for PipelineBatch {
         Self {
             in_flight: 0,
             used_slots: AccessSet::default(),
-            logged_reads: LoggedReads::default(),
-            pacing: ClientPacing::default(),
-            logged_args: InFlightArgs::default(),
-            order: OrderScope::None,
+            reads_via_log: ReadsViaLogPolicy::default(),
+            pacing: ClosedLoopDetector::default(),
+            slow_log_args: InFlightArgs::default(),
+            order_scope: PipelineOrderScope::None,
             shard_map: None,
             queue: None,
             deferred_publishes: Vec::new(),
-            routing: BatchRouting::Direct,
-            idle_routing: BatchRouting::Idle,
-            first_access: AccessMode::Exclusive.into(),
-            other_slot_count: 0,
+            routing: BatchRouting::SendImmediately,
+            routing_between_batches: BatchRouting::NothingInFlight,
+            first_command_access: AccessMode::Exclusive.into(),
+            commands_outside_first_slot: 0,
             reply_bytes: 0,
             reply_capacity: 0,
-            reads_max: INITIAL_READS_MAX,
-            writes_max: INITIAL_WRITES_MAX,
+            reads_max: FIRST_BATCH_READS_MAX,
+            writes_max: FIRST_BATCH_WRITES_MAX,
         }
     }
 }
 
-/// The kind of unsent work that remains in a pipelined batch when no response is outstanding.
+/// What a client's pipeline still has to send, once everything sent so far has been answered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum UnsentWork {
+pub(crate) enum UnsentWorkKind {
     Commands,
-    Publishes,
+    DeferredPublishes,
 }
 
 impl PipelineBatch {
     /// Starts accepting commands. `map` is `None` if one group owns all slots.
     #[inline]
-    pub(crate) fn start_accepting(&mut self, order: OrderScope, map: Option<&Rc<ShardMap>>) {
-        (self.order, self.shard_map) = (order, map.filter(|_| order == OrderScope::Group).cloned());
+    pub(crate) fn start_accepting(
+        &mut self,
+        order: PipelineOrderScope,
+        map: Option<&Rc<ShardMap>>,
+    ) {
+        (self.order_scope, self.shard_map) =
+            (order, map.filter(|_| order == PipelineOrderScope::WithinGroup).cloned());
     }
 
     /// Stops accepting commands.
@@ -109,63 +114,67 @@ impl PipelineBatch {
 
     #[inline]
     pub(crate) const fn routing(&self) -> BatchRouting {
-        if self.in_flight == 0 { self.idle_routing } else { self.routing }
+        if self.in_flight == 0 { self.routing_between_batches } else { self.routing }
     }
 
-    /// Whether a command that is sent at once may join the commands in flight.
+    /// Whether a command may be sent directly to its group now, without waiting for the connection's earlier commands.
     #[inline]
-    pub(super) fn can_add(&self, access: Access) -> bool {
+    pub(super) fn can_add(&self, access: SlotAccess) -> bool {
         self.in_flight == 0
-            || self.routing == BatchRouting::Direct
+            || self.routing == BatchRouting::SendImmediately
                 && self.has_capacity(access.mode)
-                && (self.order == OrderScope::None || self.keeps_order(access))
-                && self.used_slots.allows(self.ordering_access(access))
+                && (self.order_scope == PipelineOrderScope::None
+                    || self.can_append_in_order(access))
+                && self.used_slots.allows(self.slot_access_for_ordering(access))
     }
 
     /// Adds a routed command to those in flight, or returns `None` if it must wait for them to complete.
     /// `reads_anywhere`: the client has sent `READONLY`.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(super) fn admit_plan(
+    pub(super) fn try_admit_command(
         &mut self,
         plan: Plan,
         traits: Traits,
         reads_anywhere: bool,
     ) -> Option<Plan> {
-        let is_plain = plan.route == Route::OneGroup(CallKind::Plain);
+        let is_plain = plan.route == Route::OneGroup(OneGroupCallKind::Plain);
         let joins = if plan.route == Route::LockedBatch || plan.is_pipelined() {
             // The planner has checked that the commands in flight use the same route as this one.
             self.in_flight == 0
-                || self.has_capacity(plan.access.mode) && !self.used_slots.is_exclusive()
+                || self.has_capacity(plan.access.mode) && !self.used_slots.has_exclusive_command()
         } else {
             self.can_add(plan.effective_access())
         };
         if let Some(slot) = plan.access.slot.filter(|_| is_plain && !plan.is_exclusive) {
-            // Do not log a `READONLY` read in anticipation of writes: its slot may be led by another node, so no write
-            // can follow.
-            let saves_round = !joins || self.logged_reads.expects_writes && !reads_anywhere;
-            let logged = AccessMode::LoggedRead.on_slot(slot);
+            // Sending a read through the Raft log lets later writes join its batch. Do not plan for that on a
+            // `READONLY` connection: another node may lead the slot, so no write can follow.
+            let saves_round = !joins || self.reads_via_log.expects_writes && !reads_anywhere;
+            let logged = AccessMode::ReadViaLog.on_slot(slot);
             if plan.access.mode == AccessMode::Write {
-                self.logged_reads.saw_write_after_read |= self.has_read_of_slot(slot);
+                self.reads_via_log.saw_read_then_write_of_slot |= self.has_read_of_slot(slot);
             } else if saves_round && !traits.contains(Traits::UNLOGGED) && self.can_add(logged) {
                 return Some(Plan { access: logged, ..plan });
             }
         }
         if !joins {
-            self.predict_multi_group(plan, traits);
+            self.mark_next_if_multi_group(plan, traits);
         }
         joins.then_some(plan)
     }
 
-    /// If a command must wait because it targets another group, marks the next pipelined batch as multi-group.
+    /// If a command must wait because those in flight went to another group, assumes that the connection's next batch
+    /// of pipelined commands will span several groups too.
     #[inline(never)]
-    fn predict_multi_group(&mut self, plan: Plan, traits: Traits) {
-        let is_direct = self.routing == BatchRouting::Direct;
-        let is_elsewhere = if plan.route == Route::OneGroup(CallKind::Plain) {
-            is_direct && self.first_access.call_slot.is_some() && !self.keeps_order(plan.access)
+    fn mark_next_if_multi_group(&mut self, plan: Plan, traits: Traits) {
+        let is_direct = self.routing == BatchRouting::SendImmediately;
+        let is_elsewhere = if plan.route == Route::OneGroup(OneGroupCallKind::Plain) {
+            is_direct
+                && self.first_command_access.destination_slot.is_some()
+                && !self.can_append_in_order(plan.access)
         } else {
             let is_script = traits & (Traits::ANY_KEYS | Traits::TRANSACTION) == Traits::ANY_KEYS;
-            is_script && !(is_direct && self.keeps_order(plan.effective_access()))
+            is_script && !(is_direct && self.can_append_in_order(plan.effective_access()))
         };
         if is_elsewhere {
             self.mark_multi_group();
@@ -173,49 +182,54 @@ impl PipelineBatch {
     }
 
     pub(crate) const fn mark_multi_group(&mut self) {
-        self.idle_routing = BatchRouting::MultiGroup;
+        self.routing_between_batches = BatchRouting::MultiGroup;
     }
 
     /// Records that the command just started shares one cross-group commit with the rest of its pipeline.
     pub(crate) const fn mark_shared_commit(&mut self, sharing: CommitSharing) {
-        let single_group_tail = match (self.routing, sharing) {
-            (BatchRouting::Merged { single_group_tail }, CommitSharing::Piggybacked) => {
-                single_group_tail + 1
-            }
+        use BatchRouting::SharedCommit;
+        let is_piggybacked = matches!(sharing, CommitSharing::Piggybacked);
+        let trailing_one_group_commands = match self.routing {
+            SharedCommit { trailing_one_group_commands: count } if is_piggybacked => count + 1,
             _ => 0,
         };
-        self.routing = BatchRouting::Merged { single_group_tail };
+        self.routing = SharedCommit { trailing_one_group_commands };
     }
 
-    /// Whether the next command is chained to those in flight, so that the group stops at the first it cannot run.
+    /// Whether the group must run the next command only if it has run the previous one, to keep the pipeline in order.
     #[inline]
     pub(crate) fn chains_next_command(&self) -> bool {
-        self.order == OrderScope::Group && self.in_flight > 0
+        self.order_scope == PipelineOrderScope::WithinGroup && self.in_flight > 0
     }
 
-    /// Returns whether queued commands or deferred `PUBLISH`es are due to be sent; `None` while a response is
-    /// outstanding. Pipelines that lock their keys are left to the `Sequencer`.
+    /// Returns what is due to be sent next: queued commands or deferred `PUBLISH`es. `None` while a response is
+    /// outstanding. Ignores the queue of a pipeline that locks its keys, because the `PipelineSequencer` sends that.
     #[inline]
-    pub(crate) fn unsent_work(&self) -> Option<UnsentWork> {
-        let queue = self.queue.as_ref().filter(|_| self.routing != BatchRouting::Locked);
+    pub(crate) fn unsent_work(&self) -> Option<UnsentWorkKind> {
+        let queue = self.queue.as_ref().filter(|_| self.routing != BatchRouting::LockKeysFirst);
         let queued = queue.map_or(0, |queue| queue.len());
         let waiting = queued + self.deferred_publishes.len();
-        let work = if queued > 0 { UnsentWork::Commands } else { UnsentWork::Publishes };
+        let work =
+            if queued > 0 { UnsentWorkKind::Commands } else { UnsentWorkKind::DeferredPublishes };
         (waiting > 0 && waiting >= self.in_flight).then_some(work)
     }
 
-    /// Records a command's outcome. Returns whether the command was requeued to be retried without logged reads.
+    /// Records a command's outcome. Returns whether it was requeued, to be retried with reads bypassing the Raft log.
     #[inline]
-    pub(crate) fn try_requeue(&mut self, pending: &Pending, completion: &Completion<'_>) -> bool {
-        let Some(rejection) = self.logged_reads.retryable_rejection(pending, completion) else {
+    pub(crate) fn requeue_if_retryable(
+        &mut self,
+        pending: &Pending,
+        completion: &Completion<'_>,
+    ) -> bool {
+        let Some(rejection) = self.reads_via_log.retryable_rejection(pending, completion) else {
             return false;
         };
-        let slot = pending.access.call_slot.unwrap_or_default();
+        let slot = pending.access.destination_slot.unwrap_or_default();
         self.queue.get_or_insert_default().requeue(*pending, slot, QueueReason::Refused(rejection));
         true
     }
 
-    /// Panics if more commands wait than count as in flight, or if no outstanding response can resume them.
+    /// Panics if `in_flight` does not cover all queued commands, or if they are stuck: no pending reply will resume them.
     pub(crate) fn check_invariants(&self) {
         let queued = self.queue.as_ref().map_or(0, |queue| queue.len());
         let waiting = queued + self.deferred_publishes.len();
@@ -223,66 +237,72 @@ impl PipelineBatch {
         assert!(self.in_flight > 0 || self.queue.is_none(), "a queue has outlived its burst");
         assert!(self.unsent_work().is_none(), "no outcome will come that lets {self:?} go on");
         if let Some(queue) = &self.queue {
-            queue.check_invariants(self.routing == BatchRouting::Locked);
+            queue.check_invariants(self.routing == BatchRouting::LockKeysFirst);
         }
     }
 
     /// Whether a read is in flight that a write to `slot` must be ordered after.
     fn has_read_of_slot(&self, slot: Slot) -> bool {
         let write = AccessMode::Write.on_slot(slot);
-        self.in_flight > 0 && self.used_slots.is_slot_read(self.ordering_access(write).slot)
+        self.in_flight > 0
+            && self.used_slots.is_slot_read(self.slot_access_for_ordering(write).slot)
     }
 
     const fn has_capacity(&self, mode: AccessMode) -> bool {
+        use AccessMode::{Exclusive, Read, ReadViaLog, Write};
         let used = &self.used_slots;
         match mode {
-            AccessMode::Read | AccessMode::LoggedRead => used.read_count() < self.reads_max,
-            AccessMode::Write | AccessMode::Exclusive => {
-                used.command_count(AccessMode::Write) < self.writes_max
-            }
+            Read | ReadViaLog => used.read_count() < self.reads_max,
+            Write | Exclusive => used.command_count(Write) < self.writes_max,
         }
     }
 
-    /// Whether a command stays ordered after those in flight if all are sent at once.
+    /// Whether a command is sure to execute after those in flight, even if it is sent without waiting for them.
     #[inline]
-    fn keeps_order(&self, access: Access) -> bool {
-        if self.order == OrderScope::Slot {
-            return self.first_access.slot.is_some() && self.first_access.slot == access.slot;
+    fn can_append_in_order(&self, access: SlotAccess) -> bool {
+        let first = self.first_command_access;
+        if self.order_scope == PipelineOrderScope::WithinSlot {
+            return first.slot.is_some() && first.slot == access.slot;
         }
-        let (Some(first), Some(target)) = (self.first_access.call_slot, access.call_slot) else {
+        let (Some(first), Some(target)) = (first.destination_slot, access.destination_slot) else {
             return false;
         };
         self.shard_map.as_ref().is_none_or(|map| map.group_of(first) == map.group_of(target))
     }
 
-    fn ordering_access(&self, access: Access) -> Access {
-        let is_alike = self.order == OrderScope::Group && access.slot.is_some();
+    fn slot_access_for_ordering(&self, access: SlotAccess) -> SlotAccess {
+        let is_alike = self.order_scope == PipelineOrderScope::WithinGroup && access.slot.is_some();
         if is_alike { access.mode.on_slot(Slot::default()) } else { access }
     }
 
-    pub(super) fn add(&mut self, access: Access) {
+    pub(super) fn add(&mut self, access: SlotAccess) {
         if self.in_flight == 0 {
-            (self.first_access, self.other_slot_count, self.reply_bytes) = (access, 0, 0);
-            (self.routing, self.idle_routing) = (BatchRouting::Direct, BatchRouting::Idle);
-            self.logged_args.clear();
+            (self.first_command_access, self.commands_outside_first_slot, self.reply_bytes) =
+                (access, 0, 0);
+            (self.routing, self.routing_between_batches) =
+                (BatchRouting::SendImmediately, BatchRouting::NothingInFlight);
+            self.slow_log_args.clear();
             self.used_slots.clear();
         } else {
-            if self.routing == BatchRouting::Locked && !self.keeps_order(access) {
+            if self.routing == BatchRouting::LockKeysFirst && !self.can_append_in_order(access) {
                 self.mark_multi_group();
             }
-            self.other_slot_count += usize::from(access.call_slot != self.first_access.call_slot);
+            self.commands_outside_first_slot +=
+                usize::from(access.destination_slot != self.first_command_access.destination_slot);
         }
-        self.used_slots.add(self.ordering_access(access));
+        self.used_slots.add(self.slot_access_for_ordering(access));
         self.in_flight += 1;
     }
 
-    /// How many commands in flight are kept in order between slots.
-    pub(crate) fn cross_slot_ordered_count(&self) -> usize {
-        if self.other_slot_count > 0 && self.order != OrderScope::None { self.in_flight } else { 0 }
+    /// Returns the number of commands in flight if they span several slots and must keep their order; otherwise 0.
+    pub(crate) fn cross_slot_ordered_commands(&self) -> usize {
+        let is_ordered =
+            self.commands_outside_first_slot > 0 && self.order_scope != PipelineOrderScope::None;
+        if is_ordered { self.in_flight } else { 0 }
     }
 
     /// Answers one of the batch's commands. `fill` writes the reply, and returns the bytes that became ready to send.
-    pub(super) fn complete(
+    pub(super) fn answer_command(
         &mut self,
         replies: &mut Replies,
         fill: impl FnOnce(&mut Replies) -> usize,
@@ -293,16 +313,17 @@ impl PipelineBatch {
         }
         self.reply_bytes += fill(replies);
         if self.in_flight == 0 {
-            // A caching client's replies may still be queued behind its invalidations.
+            // Also count replies that are held back until the client's `CLIENT TRACKING` invalidations have been sent.
             self.reply_bytes += replies.queued_bytes;
             self.end();
-            if replies.shrink(INITIAL_WRITES_MAX) {
+            if replies.shrink(FIRST_BATCH_WRITES_MAX) {
                 self.used_slots = AccessSet::default();
             }
         }
     }
 
-    /// Ends the batch, and sizes the next one by the mean reply size. If there were reads, all reply bytes count as theirs.
+    /// Ends the batch, and limits the next one's command count by the mean reply size. If the batch had reads, that
+    /// mean is all reply bytes divided by the number of reads.
     fn end(&mut self) {
         self.queue = None;
         self.reply_capacity = self.reply_bytes.min(PREALLOCATED_BYTES_MAX);
@@ -314,9 +335,9 @@ impl PipelineBatch {
         if reads > 0 {
             self.reads_max = (self.reads_max * 2).min(fits).clamp(1, BATCH_READS_MAX);
         }
-        if reads == 0 || self.used_slots.command_count(AccessMode::LoggedRead) > 0 {
+        if reads == 0 || self.used_slots.command_count(AccessMode::ReadViaLog) > 0 {
             self.writes_max = (self.writes_max * 2).min(fits).clamp(1, IN_FLIGHT_COMMANDS_MAX);
         }
-        self.logged_reads.end_batch((reads > 0).then_some(mean));
+        self.reads_via_log.update_heuristics((reads > 0).then_some(mean));
     }
 }

@@ -8,46 +8,47 @@ use sunstar_base::{Slot, decimal};
 use sunstar_commands::{Command, Id};
 use sunstar_wire::resp::{Reader, Token};
 
-use super::blocked::{BlockedCommand, GroupWait};
+use super::blocked::{BlockedCommand, SingleGroupWait};
 use super::cross_group_wait::CrossGroupWait;
 use super::pending::Pending;
 use crate::protocol::{Rope, SharedBytes};
 
 /// Roughly the most bytes of elements that one call pushes back.
-const PUSH_BACK_BYTES_MAX: usize = 512 << 10;
+const PUSH_BACK_CALL_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Debug, Default)]
 pub(crate) struct BlockingState {
     pub(crate) single_group: Option<Box<BlockedCommand>>,
-    /// The blocking command that waits at the gateway for keys of several groups. `single_group` is then one of its attempts.
+    /// The connection's blocking command, if its keys are in several groups. While it tries to pop from one of them,
+    /// `single_group` holds that attempt.
     pub(crate) cross_group: Option<Box<CrossGroupWait>>,
     /// The replies with popped elements that are not written to the socket yet, oldest first.
     pub(crate) undelivered_pops: VecDeque<(PopReply, Pending)>,
     /// Whether the half-closed client was sent a byte to test that it still reads (`blocking/pop_delivery.rs`).
-    pub(crate) has_sent_probe_byte: bool,
-    /// The slot that the client's last pop across groups took from, if that was a transaction. The next pop tries it first.
+    pub(crate) has_sent_half_close_probe: bool,
+    /// The slot in which the client's last cross-group pop transaction found an element. The next pop tries it first.
     pub(crate) last_pop_slot: Option<Slot>,
 }
 
 /// The reply to a blocking command, until it is written to the client or its elements are pushed back.
 #[derive(Debug)]
 pub(crate) struct PopReply {
-    pub(crate) wait: GroupWait,
+    pub(crate) wait: SingleGroupWait,
     /// The encoded reply; empty if the gateway has not seen it.
     pub(crate) reply: SharedBytes,
-    /// Whether the group stores a record of the blocking command, including any reply.
-    pub(crate) is_recorded: bool,
+    /// Whether the key's Raft group keeps a record of this blocked client, including the reply once it is served.
+    pub(crate) is_stored_in_group: bool,
 }
 
 impl PopReply {
     /// The slot of the key that the command has popped from, if any.
     pub(crate) fn source_slot(&self) -> Option<Slot> {
-        reply_strings(&self.reply).first().map(|key| Slot::of_key(key))
+        extract_reply_strings(&self.reply).first().map(|key| Slot::of_key(key))
     }
 
-    /// Returns the calls that undo a pop, last first. A move needs none, because its element is safe in the
-    /// destination. Nor does a pop under `ONCE`, whose reply is stored for a retry.
-    pub(crate) fn undo_calls(&self) -> Vec<(Slot, Rope)> {
+    /// Returns the commands that push the popped elements back, last first. There are none for `BLMOVE` and the like,
+    /// whose element is safe in the destination, or for an exactly-once (`ONCE`) pop, whose reply is kept for a retry.
+    pub(crate) fn push_back_calls(&self) -> Vec<(Slot, Rope)> {
         let call = arguments_of(&self.wait.command).expect("the gateway wrote it");
         let (scope, args) = Scope::default().enter(&call);
         let is_right = || {
@@ -63,13 +64,13 @@ impl PopReply {
             Some(Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP) => (b"ZADD", Some(b"NX")),
             _ => return Vec::new(),
         };
-        let texts = reply_strings(&self.reply);
+        let texts = extract_reply_strings(&self.reply);
         let Some((&key, texts)) = texts.split_first() else { return Vec::new() };
         let mut bytes = 0;
         let elements: Vec<_> = texts.chunks(if option.is_some() { 2 } else { 1 }).collect();
         let parts = elements.chunk_by(|element, _| {
             bytes += element[0].len() + 32;
-            bytes = if bytes < PUSH_BACK_BYTES_MAX { bytes } else { 0 };
+            bytes = if bytes < PUSH_BACK_CALL_BYTES_MAX { bytes } else { 0 };
             bytes > 0
         });
         let push = |part: &[&[&[u8]]]| {
@@ -77,7 +78,7 @@ impl PopReply {
             let mut call = Rope::from(Scope::of(scope.database).around(&head));
             // Iterate in reverse, so that the last popped element comes first, and each score precedes its member.
             for word in part.iter().flat_map(|it| it.iter()).rev() {
-                call.push_length(word.len());
+                call.push_argument_length(word.len());
                 call.push(self.reply.slice_ref(word));
             }
             (Slot::of_key(key), call)
@@ -87,7 +88,7 @@ impl PopReply {
 }
 
 /// All strings and scores of a reply.
-fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
+fn extract_reply_strings(reply: &[u8]) -> Vec<&[u8]> {
     let mut reader = Reader::new(reply);
     let text = |token| match token {
         Token::Bulk(text) | Token::Double(text) => Some(text),

@@ -11,11 +11,11 @@ use crate::protocol::Failure;
 pub(crate) struct Prefetch {
     pub(crate) outcome: Option<Result<Vec<u8>, Failure>>,
     /// Whether the command was already answered while its data was fetched.
-    pub(crate) is_answered: bool,
-    /// A blocking pop that is in flight as a transaction. Its reply stays empty if the outcome is unknown.
-    pub(crate) pop_reply: Option<PopReply>,
-    /// The gateways' merged response to the command's query.
-    pub(crate) query_response: Option<PubSubReply>,
+    pub(crate) is_command_answered: bool,
+    /// The reply of a blocking pop that is running as a transaction. It stays empty if the outcome is unknown.
+    pub(crate) blocking_pop_reply: Option<PopReply>,
+    /// The combined response of all gateways, for a command that first has to query the whole cluster.
+    pub(crate) pubsub_query_response: Option<PubSubReply>,
     /// The time of the command's first execution, if it queries the gateways repeatedly.
     pub(crate) started_at: Option<Time>,
 }

@@ -16,14 +16,14 @@ impl Connection {
 
     /// Whether the client gets output that other clients cause, which cannot be slowed down.
     pub(crate) fn receives_pushes(&self) -> bool {
-        self.modes.is_monitor || self.has_bcast_tracking() || self.subscriber.is_some()
+        self.client_modes.is_monitor || self.has_bcast_tracking() || self.subscriber.is_some()
     }
 
     /// Invalidates these keys for the client, or all if `None`. Keys that it is reading are invalidated after the replies.
     pub(crate) fn invalidate_keys(&mut self, keys: Option<BTreeSet<Vec<u8>>>) {
         let Some(tracking) = &mut self.tracking else { return };
         let Some(mut keys) = keys else {
-            tracking.is_all_stale = !tracking.in_flight_read_keys.is_empty();
+            tracking.all_reads_may_be_stale = !tracking.in_flight_read_keys.is_empty();
             if let Some(changed) = &mut tracking.changed_during_script {
                 changed.all_changed = true;
             }
@@ -35,11 +35,11 @@ impl Connection {
     }
 
     /// Invalidates the keys that may have changed while they were read, now that all commands in flight are answered.
-    pub(crate) fn flush_stale_keys(&mut self) {
+    pub(crate) fn invalidate_stale_keys(&mut self) {
         let Some(tracking) = &mut self.tracking else { return };
         tracking.in_flight_read_keys.clear();
         let stale = std::mem::take(&mut tracking.stale_keys);
-        let is_all = std::mem::take(&mut tracking.is_all_stale);
+        let is_all = std::mem::take(&mut tracking.all_reads_may_be_stale);
         self.invalidate((!is_all).then_some(stale));
     }
 
@@ -52,19 +52,19 @@ impl Connection {
             redirection.unsent_invalidations.push(stale);
         } else if self.replies.protocol == Protocol::Resp3 {
             let Replies { out, push_messages, .. } = &mut self.replies;
-            let out = if self.multi.exec.is_some() { push_messages } else { out };
+            let out = if self.multi.running_exec.is_some() { push_messages } else { out };
             write_invalidation(&stale, &mut Writer::new(out, Protocol::Resp3));
         }
     }
 
     pub(crate) fn tracking_redirect_mut(&mut self) -> Option<&mut Redirect> {
-        self.tracking.as_mut()?.redirection.as_mut()
+        self.tracking.as_mut()?.redirect.as_mut()
     }
 
     /// The reply to `CLIENT GETREDIR`: the ID of the client that gets the invalidations, 0 for this one, -1 for none.
-    pub(crate) fn redirection(&self) -> i64 {
+    pub(crate) fn tracking_redirect_id(&self) -> i64 {
         let Some(tracking) = &self.tracking else { return -1 };
-        tracking.redirection.as_ref().map_or(0, |redirection| redirection.target.cast_signed())
+        tracking.redirect.as_ref().map_or(0, |redirection| redirection.target.cast_signed())
     }
 
     /// Sends a push message. It waits for the commands in flight, whose replies may be part of an `EXEC` reply.
@@ -85,7 +85,7 @@ impl Connection {
     /// Sends the buffered push messages if that is allowed now, and returns whether it is.
     #[inline]
     pub(crate) fn maybe_release_pushes(&mut self) -> bool {
-        let may = self.multi.exec.is_none()
+        let may = self.multi.running_exec.is_none()
             && (self.batch.in_flight == 0 || self.blocking.single_group.is_some());
         if may && !self.replies.push_messages.is_empty() {
             self.replies.out.extend(std::mem::take(&mut self.replies.push_messages));
@@ -99,12 +99,13 @@ impl Connection {
 
     /// Returns the numbers of subscribed channels, patterns and shard channels.
     pub(crate) fn subscription_counts(&self) -> [usize; 3] {
-        self.subscriber.as_ref().map_or([0; 3], |own| own.names.each_ref().map(BTreeSet::len))
+        let Some(subscriber) = &self.subscriber else { return [0; 3] };
+        subscriber.subscriptions.each_ref().map(BTreeSet::len)
     }
 
     /// Whether the client has subscribed in RESP2, where replies could not be told apart from messages.
     #[inline]
-    pub(crate) fn is_push_only(&self) -> bool {
+    pub(crate) fn is_resp2_subscriber(&self) -> bool {
         self.subscriber.is_some() && self.replies.protocol == Protocol::Resp2
     }
 }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | it is part of a locked batch | the sequencer (`routing/locked`) |
 //! | its group has stopped its chain at an earlier command: a slot was locked or had left, or a script needed another group | `context/resending.rs`, once that command has its reply |
-//! | the log has refused it together with a logged read | `context/resending.rs`, outside the log (`logged_reads`) |
+//! | the log has refused it together with a logged read | `context/resending.rs`, outside the log (`logged_reads.rs`) |
 //!
 //! **Window.** Commands are sent in rounds. A round has at most twice as many as got through in the last one, so a
 //! batch that is stopped at every command still costs linear time.
@@ -19,7 +19,7 @@ use std::ops::Range;
 use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::core::Parked;
 use sunstar_client::{Doubt, Outcome, Rejection};
-use sunstar_kv::{KeyLock, LockMode, collect_declared_locks, lock_for_key};
+use sunstar_kv::{KeyLock, LockMode, add_locks_for_declared_keys, lock_for_key};
 
 use super::pending::Pending;
 use crate::node::TopologyView;
@@ -34,97 +34,104 @@ pub(crate) const WINDOW_MIN: usize = 8;
 /// The approximate limit on the bytes of calls that are sent in one round.
 const SEND_WINDOW_BYTES: usize = 1 << 20;
 
-/// The minimum wait after which a failure counts as a group outage. Quicker failures do not delay later commands.
+/// A command that fails after waiting this long indicates that its group is down. A quicker failure is ignored, because
+/// it has not held up the commands behind it.
 const OUTAGE_DURATION_MIN: Micros = Micros::from_secs(1);
 
 /// The most keys that a command locks one by one. A command with more locks its whole slot.
 const KEY_LOCKS_MAX: usize = 1_024;
 
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct CommandQueue {
     /// The queued commands, in the order in which the client sent them.
     commands: VecDeque<QueuedCommand>,
-    /// The concatenated calls of the commands that are sent under key locks.
+    /// The queued commands that lock their keys to stay in order, encoded one after another.
     calls: Vec<u8>,
-    /// The locks that the calls need. Reads lock like writes, because a key may have expired by the time that it is read.
-    locks: Vec<KeyLock>,
+    /// The key locks that the queued commands need. Reads take write locks, since they may find their key expired.
+    needed_key_locks: Vec<KeyLock>,
     /// The maximum number of commands to send in the next round.
     send_window: usize,
     /// When commands were last sent from this queue.
-    sent_at: Time,
+    last_sent_at: Time,
     /// The number of commands attempted in the last send round; `unexecuted_count` counts those that did not run.
-    tried_count: usize,
+    last_round_attempt_count: usize,
     unexecuted_count: usize,
-    /// The slot and error of a command that timed out waiting for its group since the last round began.
-    outage_failure: Option<(Slot, Rejection)>,
+    /// The slot and error of a command that timed out waiting for its group, since queued commands were last sent.
+    timed_out_slot_and_error: Option<(Slot, Rejection)>,
 }
 
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
     pub(crate) pending: Pending,
     pub(crate) slot: Slot,
-    pub(crate) reason: QueueReason,
-    /// The command's ranges in the queue's `calls` and `locks`. Both are empty unless its pipeline locks its keys.
+    pub(crate) queue_reason: QueueReason,
+    /// Where the command is in the queue's `calls`; `key_lock_indexes` is the same for `needed_key_locks`. Both ranges are empty unless
+    /// the command's pipeline locks its keys.
     call: Range<usize>,
-    lock_range: Range<usize>,
+    key_lock_indexes: Range<usize>,
 }
 
 #[derive(Debug)]
 pub(crate) enum QueueReason {
-    /// The command's pipeline locks its keys to stay ordered. The flag lets a read go through the log with the writes.
-    Locked { may_log_read: bool },
+    /// The command waits for key locks, which keep its pipeline in order across groups. With `may_read_via_log`, a read may
+    /// go through the Raft log together with the writes.
+    Locked { may_read_via_log: bool },
     /// The command has not run, because its group stopped at an earlier command in the same frame.
-    Parked(Parked),
+    BehindStoppedCommand(Parked),
     /// The group refused to log the command's frame. The client gets this error unless the command can be retried.
     Refused(Rejection),
 }
 
-impl Default for Queue {
+impl Default for CommandQueue {
     fn default() -> Self {
         Self {
             commands: VecDeque::new(),
             calls: Vec::new(),
-            locks: Vec::new(),
+            needed_key_locks: Vec::new(),
             send_window: IN_FLIGHT_COMMANDS_MAX,
-            sent_at: Time(0),
-            tried_count: 0,
+            last_sent_at: Time(0),
+            last_round_attempt_count: 0,
             unexecuted_count: 0,
-            outage_failure: None,
+            timed_out_slot_and_error: None,
         }
     }
 }
 
-impl Queue {
+impl CommandQueue {
     /// Queues a command of a pipeline that locks its keys. `write` encodes it; `key` is its only key, if that is known.
     pub(super) fn push(
         &mut self,
         pending: Pending,
-        may_log_read: bool,
+        may_read_via_log: bool,
         slot: Slot,
         key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        let (start, first) = (self.calls.len(), self.locks.len());
+        let locks = &mut self.needed_key_locks;
+        let (start, first) = (self.calls.len(), locks.len());
         write(&mut self.calls);
         if let Some(key) = key {
-            self.locks.push(lock_for_key(slot, key, LockMode::Exclusive));
-        } else if collect_declared_locks(&self.calls[start..], &mut self.locks)
-            && (1..=KEY_LOCKS_MAX).contains(&(self.locks.len() - first))
+            locks.push(lock_for_key(slot, key, LockMode::Exclusive));
+        } else if add_locks_for_declared_keys(&self.calls[start..], locks)
+            && (1..=KEY_LOCKS_MAX).contains(&(locks.len() - first))
         {
-            self.locks[first..].iter_mut().for_each(|key| *key = key.exclusive());
+            locks[first..].iter_mut().for_each(|key| *key = key.exclusive());
         } else {
-            self.locks.splice(first.., [KeyLock::of_slot(slot, LockMode::Exclusive)]);
+            locks.splice(first.., [KeyLock::of_whole_slot(slot, LockMode::Exclusive)]);
         }
-        let (call, lock_range) = (start..self.calls.len(), first..self.locks.len());
-        let reason = QueueReason::Locked { may_log_read };
-        self.commands.push_back(QueuedCommand { pending, slot, reason, call, lock_range });
+        let (call, key_lock_indexes) = (start..self.calls.len(), first..locks.len());
+        let queue_reason = QueueReason::Locked { may_read_via_log };
+        let command = QueuedCommand { pending, slot, queue_reason, call, key_lock_indexes };
+        self.commands.push_back(command);
     }
 
     /// Requeues a command that was sent but did not run, preserving the client's order.
-    pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, reason: QueueReason) {
-        let at = self.commands.partition_point(|it| it.pending.index < pending.index);
-        self.commands
-            .insert(at, QueuedCommand { pending, slot, reason, call: 0..0, lock_range: 0..0 });
+    pub(crate) fn requeue(&mut self, pending: Pending, slot: Slot, queue_reason: QueueReason) {
+        let at =
+            self.commands.partition_point(|it| it.pending.reply_position < pending.reply_position);
+        let command =
+            QueuedCommand { pending, slot, queue_reason, call: 0..0, key_lock_indexes: 0..0 };
+        self.commands.insert(at, command);
         self.unexecuted_count += 1;
     }
 
@@ -160,7 +167,7 @@ impl Queue {
     }
 
     pub(crate) fn keys_of(&self, command: &QueuedCommand) -> &[KeyLock] {
-        &self.locks[command.lock_range.clone()]
+        &self.needed_key_locks[command.key_lock_indexes.clone()]
     }
 
     /// Returns the leading queued commands that may be sent together, within the limits on count and bytes.
@@ -170,13 +177,13 @@ impl Queue {
         &commands[..commands.partition_point(|it| it.call.start < end).min(self.send_window)]
     }
 
-    pub(crate) const fn begin_round(&mut self, now: Time) {
-        self.sent_at = now;
+    pub(crate) const fn begin_send_round(&mut self, now: Time) {
+        self.last_sent_at = now;
     }
 
     /// Records that `tried` queued commands are being sent, of which `stopped` are already known not to run.
-    pub(crate) const fn record_attempts(&mut self, tried: usize, stopped: usize) {
-        (self.tried_count, self.unexecuted_count) = (tried, stopped);
+    pub(crate) const fn record_attempt_counts(&mut self, tried: usize, stopped: usize) {
+        (self.last_round_attempt_count, self.unexecuted_count) = (tried, stopped);
     }
 
     /// Records an outage if one of the connection's commands has failed after a long wait.
@@ -186,23 +193,27 @@ impl Queue {
             Outcome::Unknown(Doubt::TimedOut) => Rejection::TimedOut,
             _ => return,
         };
-        if now.since(self.sent_at.max(pending.start)) >= OUTAGE_DURATION_MIN {
-            self.outage_failure = pending.access.call_slot.map(|slot| (slot, rejection));
+        if now.since(self.last_sent_at.max(pending.start)) >= OUTAGE_DURATION_MIN {
+            self.timed_out_slot_and_error =
+                pending.access.destination_slot.map(|slot| (slot, rejection));
         }
     }
 
     /// Ends a round of sending: adapts the send window, and removes and returns the commands that fail due to an outage.
-    pub(crate) fn end_round(&mut self, view: &TopologyView) -> Vec<(QueuedCommand, Rejection)> {
-        let (tried, stopped) =
-            (std::mem::take(&mut self.tried_count), std::mem::take(&mut self.unexecuted_count));
+    pub(crate) fn end_send_round(
+        &mut self,
+        view: &TopologyView,
+    ) -> Vec<(QueuedCommand, Rejection)> {
+        let tried = std::mem::take(&mut self.last_round_attempt_count);
+        let stopped = std::mem::take(&mut self.unexecuted_count);
         if tried > 0 {
             let passed =
                 if stopped == 0 { self.send_window } else { tried.saturating_sub(stopped) };
             self.send_window = (2 * passed).clamp(WINDOW_MIN, IN_FLIGHT_COMMANDS_MAX);
         }
-        let Some((slot, rejection)) = self.outage_failure.take() else { return Vec::new() };
-        let is_hit = |it: &QueuedCommand| match (&it.reason, rejection) {
-            // A command that the log rejected is retried on a different path, so the outage may not affect it.
+        let Some((slot, rejection)) = self.timed_out_slot_and_error.take() else { return vec![] };
+        let is_hit = |it: &QueuedCommand| match (&it.queue_reason, rejection) {
+            // Keep a command that its group refused to log: its retry takes another route, which the outage may not affect.
             (QueueReason::Refused(_), _) => false,
             (_, Rejection::SlotMoving) => it.slot == slot,
             _ => view.group_of(it.slot) == view.group_of(slot),
@@ -216,11 +227,11 @@ impl Queue {
     pub(super) fn check_invariants(&self, is_locked: bool) {
         let window = self.send_window;
         assert!((WINDOW_MIN..=IN_FLIGHT_COMMANDS_MAX).contains(&window), "a window of {window}");
-        let positions: Vec<_> = self.iter().map(|it| it.pending.index).collect();
+        let positions: Vec<_> = self.iter().map(|it| it.pending.reply_position).collect();
         let is_ordered = positions.is_sorted_by(|a, b| a < b);
         assert!(is_ordered, "queued commands are out of order: {positions:?}");
         for command in self.iter() {
-            let is_batched = matches!(command.reason, QueueReason::Locked { .. });
+            let is_batched = matches!(command.queue_reason, QueueReason::Locked { .. });
             assert_eq!(is_batched, is_locked, "{command:?} is in the wrong kind of burst");
             assert_eq!(is_batched, !self.keys_of(command).is_empty(), "the locks of {command:?}");
         }

@@ -7,7 +7,7 @@ use sunstar_base::{ConnectionId, Time};
 use sunstar_client::Outcome;
 
 use super::pending::Pending;
-use super::queue::Queue;
+use super::queue::CommandQueue;
 use super::state::Connection;
 
 /// A core's connections. Each command looks its connection up several times, hence a hash map. Listing them is rare.
@@ -34,7 +34,7 @@ impl Connections {
         self.by_id.remove(&id)?
     }
 
-    /// The number of connections, including any that is taken out.
+    /// The number of connections, including any that `take_out` has temporarily removed.
     pub(crate) fn len(&self) -> usize {
         self.ids.len()
     }
@@ -52,13 +52,13 @@ impl Connections {
         self.by_id.get_mut(&id)?.as_deref_mut()
     }
 
-    /// Returns the command queue of a connection whose pipeline is being ordered by key locks.
-    pub(crate) fn queue_of(&mut self, id: ConnectionId) -> &mut Queue {
+    /// Returns the unsent commands of a connection whose pipeline spans groups, and locks its keys to stay in order.
+    pub(crate) fn command_queue(&mut self, id: ConnectionId) -> &mut CommandQueue {
         let state = self.get_mut(id).expect("a connection stays while commands are in flight");
         state.batch.queue.as_mut().expect("a queue stays until its burst ends")
     }
 
-    /// Reports a failed call to its connection's queue, whose commands may need the same group.
+    /// Reports a failed request to the connection's queued commands, as they may be bound for the same failing group.
     #[cold]
     pub(crate) fn record_failure(&mut self, pending: &Pending, outcome: &Outcome<'_>, now: Time) {
         if let Some(queue) = self.get_mut(pending.connection).and_then(|it| it.batch.queue.as_mut())
@@ -67,7 +67,7 @@ impl Connections {
         }
     }
 
-    /// The connections that are not taken out, by ascending ID.
+    /// Iterates over the connections by ascending ID, skipping any that `take_out` has temporarily removed.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Connection> {
         self.ids.iter().filter_map(|&id| self.get(id))
     }

@@ -25,16 +25,16 @@ pub(crate) enum ReplyMode {
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     pub(crate) protocol: Protocol,
-    pub(crate) mode: ReplyMode,
+    pub(crate) client_reply_mode: ReplyMode,
     /// The client has just sent `CLIENT REPLY SKIP`, so the next command's reply is not sent.
     pub(crate) skips_next: bool,
     /// The replies from the first pending one on, with `None` for each pending one. Empty if all commands are answered.
     queue: VecDeque<Option<Vec<u8>>>,
     /// The position of the queue's first reply among all of the connection's replies, counted from 0.
-    first_position: u64,
+    first_reply_position: u64,
     pub(super) queued_bytes: usize,
     /// Long replies by position. Their entries in `queue` are empty.
-    long_by_position: BTreeMap<u64, LongReply>,
+    long_replies_by_position: BTreeMap<u64, LongReply>,
     /// The output that is sent in chunks, ahead of the bytes in `out`.
     pub(crate) chunked_output: ChunkedOutput,
     /// The output that is ready for the socket, and is sent after `chunked_output`.
@@ -44,7 +44,7 @@ pub(crate) struct Replies {
     /// The bytes that were handed to the driver and that the socket has not accepted yet.
     pub(crate) unsent_bytes: usize,
     /// When the client last read any output, or had none left to read.
-    pub(crate) last_read_at: Time,
+    pub(crate) client_last_read_output_at: Time,
     /// When the unread output first exceeded the soft `client-output-buffer-limit`.
     pub(crate) over_soft_limit_since: Option<Time>,
     /// Whether the next command must wait until the client has read some replies.
@@ -73,16 +73,16 @@ impl Replies {
     }
 
     /// Answers the next command with a long reply.
-    pub(crate) fn write_long(&mut self, reply: LongReply) {
-        if self.mode == ReplyMode::On {
-            let position = self.reserve_position();
+    pub(crate) fn write_long_reply(&mut self, reply: LongReply) {
+        if self.client_reply_mode == ReplyMode::On {
+            let position = self.reserve_reply_position();
             self.store_long_reply(position, reply);
         }
     }
 
     /// Writes the next command's reply, ordered after any pending ones.
     pub(super) fn write(&mut self, write: impl FnOnce(&mut Writer<'_>)) {
-        if self.mode != ReplyMode::On {
+        if self.client_reply_mode != ReplyMode::On {
             return;
         }
         if self.queue.is_empty() {
@@ -101,13 +101,13 @@ impl Replies {
         self.write(|writer| writer.error(text));
     }
 
-    pub(super) fn reserve_position(&mut self) -> u64 {
+    pub(super) fn reserve_reply_position(&mut self) -> u64 {
         self.queue.push_back(None);
         self.last_position()
     }
 
     pub(super) fn last_position(&self) -> u64 {
-        self.first_position + self.queue.len() as u64 - 1
+        self.first_reply_position + self.queue.len() as u64 - 1
     }
 
     /// Writes the reply for a reserved position, or nothing if `silent`. Returns how many bytes became ready to send.
@@ -117,7 +117,8 @@ impl Replies {
         silent: bool,
         write: impl FnOnce(&mut Writer<'_>),
     ) -> usize {
-        let at = usize::try_from(position - self.first_position).expect("places are in memory");
+        let at =
+            usize::try_from(position - self.first_reply_position).expect("places are in memory");
         let (before, unread, mut bytes) = (self.out.len(), self.unread_bytes(), Vec::new());
         if !silent {
             let (out, start) = if at == 0 { (&mut self.out, before) } else { (&mut bytes, 0) };
@@ -130,36 +131,36 @@ impl Replies {
             return 0;
         }
         self.queue.pop_front();
-        self.advance_head();
+        self.advance_past_dequeued_reply();
         while let Some(Some(bytes)) = self.queue.pop_front_if(|reply| reply.is_some()) {
             self.queued_bytes -= bytes.len();
             self.out.extend_from_slice(&bytes);
-            self.advance_head();
+            self.advance_past_dequeued_reply();
         }
         self.unread_bytes() - unread
     }
 
     /// Stores a long reply at a reserved position. Returns how many bytes became ready to send.
     pub(super) fn store_long_reply(&mut self, position: u64, reply: LongReply) -> usize {
-        self.long_by_position.insert(position, reply);
+        self.long_replies_by_position.insert(position, reply);
         self.fill_reserved(position, true, |_| {})
     }
 
-    /// Advances past the position that was just dequeued. If its reply is long, later output is queued behind it.
+    /// Moves on to the next command's reply. If the current one is sent in chunks, later output is queued behind it.
     #[inline]
-    fn advance_head(&mut self) {
-        if !self.long_by_position.is_empty()
-            && let Some(reply) = self.long_by_position.remove(&self.first_position)
+    fn advance_past_dequeued_reply(&mut self) {
+        if !self.long_replies_by_position.is_empty()
+            && let Some(reply) = self.long_replies_by_position.remove(&self.first_reply_position)
         {
             self.chunked_output.push_bytes(std::mem::take(&mut self.out).into());
             self.chunked_output.push(reply);
         }
-        self.first_position += 1;
+        self.first_reply_position += 1;
     }
 
     /// Drops all output, because the client is gone.
     pub(super) fn discard(&mut self) {
-        (self.out, self.chunked_output, self.long_by_position, self.unsent_bytes) =
+        (self.out, self.chunked_output, self.long_replies_by_position, self.unsent_bytes) =
             Default::default();
     }
 

@@ -20,7 +20,8 @@ use super::subscriber::Subscriber;
 use super::tracking::Tracking;
 use crate::node::RedisMode;
 use crate::plan::{
-    ABORTED, Access, AccessMode, BatchRouting, ExecCall, ExecReply, MultiState, Plan, Traits,
+    ABORTED_REPLY, AccessMode, BatchRouting, ExecCallState, ExecReply, MultiState, Plan,
+    SlotAccess, Traits,
 };
 use crate::protocol::{
     Args, CallResult, EarlyExit, Failure, Rope, Verdict, split_exec_reply, write_encoded,
@@ -36,7 +37,7 @@ pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     pub(crate) client: Client,
     pub(crate) auth: Auth,
-    pub(crate) modes: ClientModes,
+    pub(crate) client_modes: ClientModes,
     pub(crate) input: Input,
     pub(crate) batch: PipelineBatch,
     pub(crate) replies: Replies,
@@ -48,17 +49,17 @@ pub(crate) struct Connection {
     /// The connection's snapshot of the function libraries, once it has used functions.
     pub(crate) libraries: Option<LibrarySnapshot>,
     /// The data fetched so far for the current command, if that command runs in several passes.
-    pub(crate) prefetch: Option<Box<Prefetch>>,
+    pub(crate) prefetched_data: Option<Box<Prefetch>>,
     /// The command that the connection is executing, or has executed last.
     pub(crate) last_command: Option<&'static Command>,
     /// Whether the next command is postponed, by `CLIENT PAUSE` or until a prerequisite is available.
-    pub(crate) is_postponed: bool,
+    pub(crate) is_next_command_postponed: bool,
     /// No further commands are executed, and the connection closes once all replies are sent.
     pub(crate) is_closing: bool,
     /// The client has disconnected while commands were in flight.
     pub(crate) is_closed: bool,
-    /// The bytes of input backlog and chunked output that were copied in this event-loop turn.
-    pub(crate) copied_this_turn: usize,
+    /// How many bytes of buffered input and of large replies were copied for this connection in this event-loop turn.
+    pub(crate) bytes_copied_this_turn: usize,
     /// The connection's memory in bytes, as it was last reported to the driver.
     reported_memory: usize,
 }
@@ -67,9 +68,9 @@ impl Connection {
     pub(crate) fn new(id: ConnectionId, client: Client, login: Option<Login>) -> Self {
         Self {
             id,
-            auth: Auth { login, login_wait_start: client.connected_at, blocked_since: None },
+            auth: Auth { login, login_wait_start: client.connected_at, awaiting_acl_since: None },
             client,
-            modes: ClientModes::default(),
+            client_modes: ClientModes::default(),
             input: Input::default(),
             batch: PipelineBatch::default(),
             replies: Replies::default(),
@@ -78,12 +79,12 @@ impl Connection {
             tracking: None,
             subscriber: None,
             libraries: None,
-            prefetch: None,
+            prefetched_data: None,
             last_command: None,
-            is_postponed: false,
+            is_next_command_postponed: false,
             is_closing: false,
             is_closed: false,
-            copied_this_turn: 0,
+            bytes_copied_this_turn: 0,
             reported_memory: 0,
         }
     }
@@ -103,14 +104,15 @@ impl Connection {
     }
 
     pub(crate) fn audit_identity(&self) -> String {
-        self.auth.login.as_ref().expect("administration needs a login").author(self.client.address)
+        let login = self.auth.login.as_ref().expect("administration needs a login");
+        login.user_at_address(self.client.address)
     }
 
     /// Restores the connection's initial state, for `RESET`.
     pub(crate) fn reset(&mut self) {
-        (self.replies.protocol, self.replies.mode) = (Protocol::Resp2, ReplyMode::On);
+        (self.replies.protocol, self.replies.client_reply_mode) = (Protocol::Resp2, ReplyMode::On);
         self.client.name.clear();
-        self.modes = ClientModes::default();
+        self.client_modes = ClientModes::default();
         self.tracking = None;
         self.multi.queued = None;
     }
@@ -122,21 +124,21 @@ impl Connection {
         let replies = &self.replies;
         let output = replies.out.capacity() + replies.unsent_bytes + replies.chunked_output.len();
         let input = (queued + self.input.backlog()).saturating_sub(SHORT_COMMAND_MAX);
-        output + self.unbudgeted_memory() + input + long
+        output + self.bytes_outside_memory_budget() + input + long
     }
 
     /// The bytes of buffered commands, replies and subscriptions that the memory budget does not count.
-    fn unbudgeted_memory(&self) -> usize {
+    fn bytes_outside_memory_budget(&self) -> usize {
         let queued = self.multi.queued.as_ref().map_or(0, |it| it.size().min(SHORT_COMMAND_MAX));
-        let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.bytes);
+        let subscriptions = self.subscriber.as_ref().map_or(0, |own| own.memory_bytes);
         let commands =
-            self.input.buffer.capacity() + queued + self.batch.logged_reads.memory_usage();
+            self.input.buffer.capacity() + queued + self.batch.reads_via_log.memory_usage();
         commands + self.replies.buffered_bytes() + subscriptions
     }
 
-    /// Returns the connection's unbudgeted memory, if it has changed by `MEMORY_REPORT_STEP` since the last report.
+    /// Returns the buffered bytes that the memory budget does not count, once they change by `MEMORY_REPORT_STEP`.
     pub(crate) fn take_memory_report(&mut self) -> Option<usize> {
-        let held = self.unbudgeted_memory();
+        let held = self.bytes_outside_memory_budget();
         if held.abs_diff(self.reported_memory) < MEMORY_REPORT_STEP {
             return None;
         }
@@ -147,7 +149,7 @@ impl Connection {
     /// Marks the client as disconnected. Its commands in flight continue, and their replies are dropped.
     pub(crate) fn mark_disconnected(&mut self) {
         (self.is_closed, self.is_closing, self.tracking) = (true, true, None);
-        self.multi.exec = None;
+        self.multi.running_exec = None;
         self.input.clear();
         self.replies.discard();
     }
@@ -168,25 +170,25 @@ impl Connection {
     pub(crate) const fn is_waiting(&self) -> bool {
         self.batch.in_flight > 0
             || self.blocking.cross_group.is_some()
-            || self.is_postponed
+            || self.is_next_command_postponed
             || self.replies.is_full
             || self.awaits_invalidations()
     }
 
     /// Whether the client waits for an element, or its next command is postponed.
     pub(crate) const fn is_blocked(&self) -> bool {
-        self.is_postponed
+        self.is_next_command_postponed
             || self.blocking.single_group.is_some()
             || matches!(&self.blocking.cross_group, Some(it) if it.has_waited)
     }
 
     /// Whether a command that must run alone is in flight.
-    pub(crate) const fn is_exclusive(&self) -> bool {
-        self.batch.in_flight > 0 && self.batch.used_slots.is_exclusive()
+    pub(crate) const fn runs_exclusive_command(&self) -> bool {
+        self.batch.in_flight > 0 && self.batch.used_slots.has_exclusive_command()
     }
 
     /// Prevents further commands from starting until the one that was just started completes.
-    pub(crate) fn make_exclusive(&mut self) {
+    pub(crate) fn make_batch_exclusive(&mut self) {
         self.batch.used_slots.add(AccessMode::Exclusive.into());
     }
 
@@ -195,15 +197,15 @@ impl Connection {
     }
 
     /// Whether a command with this slot access may start while the current commands are in flight.
-    pub(crate) fn accepts_access(&self, access: impl Into<Access>) -> bool {
+    pub(crate) fn can_start_command_with(&self, access: impl Into<SlotAccess>) -> bool {
         self.batch.can_add(access.into())
     }
 
     /// Adds a routed command to those in flight; returns `None` if it must wait for them to complete.
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(crate) fn admit_plan(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
-        self.batch.admit_plan(plan, traits, self.modes.read_only)
+    pub(crate) fn try_admit_command(&mut self, plan: Plan, traits: Traits) -> Option<Plan> {
+        self.batch.try_admit_command(plan, traits, self.client_modes.read_only)
     }
 
     /// Aborts the open transaction, if there is one, because one of its commands was rejected.
@@ -224,7 +226,7 @@ impl Connection {
         if reply.len() <= SHORT_REPLY_BYTES_MAX {
             return self.reply(|writer| reply.with_bytes(|reply| write_encoded(reply, writer)));
         }
-        self.replies.write_long(LongReply::from_resp3(reply, self.replies.protocol));
+        self.replies.write_long_reply(LongReply::from_resp3(reply, self.replies.protocol));
         Verdict::Done
     }
 
@@ -239,7 +241,7 @@ impl Connection {
     }
 
     /// Lets the current command wait, or answers it with its failure.
-    pub(crate) fn wait_or_fail(&mut self, exit: EarlyExit) -> Verdict {
+    pub(crate) fn defer_or_fail_command(&mut self, exit: EarlyExit) -> Verdict {
         match exit {
             EarlyExit::Wait => Verdict::Wait,
             EarlyExit::Failed(failure) => self.fail(&failure.to_string()),
@@ -252,25 +254,25 @@ impl Connection {
     pub(crate) fn begin_call(
         &mut self,
         command: &'static Command,
-        access: Access,
-        shape: ReplyShape,
+        access: SlotAccess,
+        reply_shape: ReplyShape,
         start: Time,
     ) -> Pending {
         self.batch.add(access);
         Pending {
             connection: self.id,
-            index: self.replies.reserve_position(),
-            no_reply: self.replies.mode != ReplyMode::On,
-            shape,
+            reply_position: self.replies.reserve_reply_position(),
+            no_reply: self.replies.client_reply_mode != ReplyMode::On,
+            reply_shape,
             command,
             access,
-            database: self.modes.database,
-            batch_offset: self.input.command_offset,
+            database: self.client_modes.database,
+            command_input_offset: self.input.command_offset,
             start,
         }
     }
 
-    /// Queues the current command until it can be sent in pipeline order. See [`Queue::push`](super::Queue::push).
+    /// Queues the current command until it can be sent in pipeline order. See [`CommandQueue::push`](super::CommandQueue::push).
     pub(crate) fn enqueue(
         &mut self,
         pending: Pending,
@@ -279,13 +281,13 @@ impl Connection {
         key: Option<&[u8]>,
         write: impl FnOnce(&mut Vec<u8>),
     ) -> Verdict {
-        self.batch.routing = BatchRouting::Locked;
+        self.batch.routing = BatchRouting::LockKeysFirst;
         self.batch.queue.get_or_insert_default().push(pending, may_log, slot, key, write);
         Verdict::InFlight
     }
 
     /// Marks the current command as in flight and exclusive, while it waits for other cores or the Pub/Sub broker.
-    pub(crate) fn begin_exclusive(&mut self, start: Time) -> DeferredReply {
+    pub(crate) fn begin_exclusive_command(&mut self, start: Time) -> DeferredReply {
         self.batch.add(AccessMode::Exclusive.into());
         self.defer_reply(start)
     }
@@ -293,26 +295,26 @@ impl Connection {
     /// Defers the current `PUBLISH` until the other commands in flight are answered.
     pub(crate) fn defer_publish(
         &mut self,
-        audience: Recipients,
+        recipients: Recipients,
         batch: Batch,
         start: Time,
     ) -> Verdict {
         let reply = self.defer_reply(start);
-        self.batch.deferred_publishes.push(DeferredPublish { reply, audience, batch });
+        self.batch.deferred_publishes.push(DeferredPublish { reply, recipients, batch });
         self.batch.in_flight += 1;
         Verdict::InFlight
     }
 
     fn defer_reply(&mut self, started_at: Time) -> DeferredReply {
-        let (position, no_reply) =
-            (self.replies.reserve_position(), self.replies.mode != ReplyMode::On);
+        let reply_position = self.replies.reserve_reply_position();
+        let no_reply = self.replies.client_reply_mode != ReplyMode::On;
         let command = self.command();
-        DeferredReply { connection: self.id, position, no_reply, command, started_at }
+        DeferredReply { connection: self.id, reply_position, no_reply, command, started_at }
     }
 
     /// Keeps the arguments of the command that was just begun, for the slow log.
-    pub(crate) fn record_args(&mut self, command: &'static Command, args: Args<'_>) {
-        self.batch.logged_args.add(self.replies.last_position(), command.id, args);
+    pub(crate) fn save_slow_log_args(&mut self, command: &'static Command, args: Args<'_>) {
+        self.batch.slow_log_args.add(self.replies.last_position(), command.id, args);
     }
 
     /// Completes a command in flight; `write` produces its reply. `silent`: the reply is not sent.
@@ -322,15 +324,20 @@ impl Connection {
         silent: bool,
         write: impl FnOnce(&mut Writer<'_>),
     ) {
-        self.batch
-            .complete(&mut self.replies, |replies| replies.fill_reserved(position, silent, write));
+        let Self { batch, replies, .. } = self;
+        batch.answer_command(replies, |replies| replies.fill_reserved(position, silent, write));
     }
 
-    pub(crate) fn complete_long(&mut self, position: u64, silent: bool, reply: LongReply) {
+    pub(crate) fn complete_with_long_reply(
+        &mut self,
+        position: u64,
+        silent: bool,
+        reply: LongReply,
+    ) {
         if silent || self.is_closed {
             return self.complete(position, true, |_| {});
         }
-        self.batch.complete(&mut self.replies, |replies| replies.store_long_reply(position, reply));
+        self.batch.answer_command(&mut self.replies, |it| it.store_long_reply(position, reply));
     }
 
     /// Answers a command in flight with a reply of any length, or with no bytes.
@@ -339,7 +346,7 @@ impl Connection {
         match reply {
             ExecReply::Reply(reply) if reply.len() > SHORT_REPLY_BYTES_MAX => {
                 let reply = LongReply::from_resp3(reply, self.replies.protocol);
-                self.complete_long(position, silent, reply);
+                self.complete_with_long_reply(position, silent, reply);
             }
             reply => self.complete(position, silent, |writer| match reply {
                 ExecReply::ArrayHeader(count) => writer.array(count),
@@ -350,14 +357,14 @@ impl Connection {
         }
     }
 
-    /// Saves the raw commands of the batch that has just started, for a retry, if it sends reads through the log.
+    /// Saves a new batch's raw commands if its reads go through the Raft log, so that it can be retried without that.
     pub(crate) fn save_batch_for_retry(&mut self, raw_commands: &[u8]) {
         let PipelineBatch { in_flight, ref used_slots, .. } = self.batch;
-        if in_flight > 0 && used_slots.command_count(AccessMode::LoggedRead) > 0 {
+        if in_flight > 0 && used_slots.command_count(AccessMode::ReadViaLog) > 0 {
             let raw_commands = raw_commands.to_vec();
             let maybe_executed = Vec::with_capacity(in_flight);
             let retry = PipelineRetry { raw_commands, maybe_executed, ..PipelineRetry::default() };
-            self.batch.logged_reads.retry_state = Some(Box::new(retry));
+            self.batch.reads_via_log.retry_state = Some(Box::new(retry));
         }
     }
 
@@ -370,10 +377,10 @@ impl Connection {
     /// Converts the outcome of a command's or transaction's single call into a reply of this `shape`.
     pub(crate) fn outcome_to_reply(&mut self, shape: ReplyShape, outcome: CallResult) -> ExecReply {
         match (shape, outcome) {
-            (ReplyShape::PartialExec, outcome) => {
+            (ReplyShape::PartOfExecReplies, outcome) => {
                 self.store_exec_replies(outcome.map(|it| split_exec_reply(&it)))
             }
-            (ReplyShape::Transaction, Ok(reply)) if *reply == *ABORTED => ExecReply::Aborted,
+            (ReplyShape::Transaction, Ok(reply)) if *reply == *ABORTED_REPLY => ExecReply::Aborted,
             (_, Ok(reply)) => ExecReply::Reply(reply.into()),
             (_, Err(failure)) => ExecReply::Error(failure),
         }
@@ -385,32 +392,32 @@ impl Connection {
         outcome: Result<Option<Vec<Rope>>, Failure>,
     ) -> ExecReply {
         // There is no `EXEC` state if the client has disconnected, or if the call failed before it was sent.
-        let Some(exec) = &mut self.multi.exec else {
+        let Some(exec) = &mut self.multi.running_exec else {
             return outcome.map_or_else(ExecReply::Error, |_| ExecReply::Aborted);
         };
         let mut replies = match outcome {
             Ok(Some(replies)) => replies.into_iter(),
             Ok(None) => {
-                self.multi.exec = None;
+                self.multi.running_exec = None;
                 return ExecReply::Aborted;
             }
             Err(error) if exec.may_abort => {
-                self.multi.exec = None;
+                self.multi.running_exec = None;
                 return ExecReply::Error(error);
             }
             Err(error) => {
                 exec.answered_count += 1;
-                exec.keyed_call = ExecCall::Failed(error.clone());
+                exec.key_commands_call = ExecCallState::Failed(error.clone());
                 return ExecReply::Error(error);
             }
         };
         if std::mem::take(&mut exec.may_abort) {
-            exec.keyed_call = ExecCall::Answered(replies);
+            exec.key_commands_call = ExecCallState::Executed(replies);
             return ExecReply::ArrayHeader(exec.command_count);
         }
         exec.answered_count += 1;
         let first = replies.next().unwrap_or_default();
-        exec.keyed_call = ExecCall::Answered(replies);
+        exec.key_commands_call = ExecCallState::Executed(replies);
         ExecReply::Reply(first)
     }
 }

@@ -40,14 +40,15 @@ pub(crate) struct TrackingOptions {
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
     pub(crate) mode: TrackingMode,
-    pub(super) redirection: Option<Redirect>,
+    pub(super) redirect: Option<Redirect>,
     /// The client gets no invalidations for its own writes (`NOLOOP`).
     pub(crate) no_loop: bool,
     /// The client has sent `CLIENT CACHING`, which concerns the next command, or the next transaction.
     pub(crate) has_caching_override: bool,
-    /// The keys that the current command reads, or the commands since `MULTI`.
+    /// The keys read by the current command or, in a transaction, by all commands since `MULTI`.
     command_keys: Vec<Vec<u8>>,
-    /// The keys that the commands in flight read. They are invalidated after the replies, which may predate a change.
+    /// The keys read by commands still in flight. If one changes, its invalidation is sent after the replies, because
+    /// otherwise the client could cache an old value from a reply.
     pub(crate) in_flight_read_keys: BTreeSet<Vec<u8>>,
     /// The keys that change while a script is in flight. Only the script's reply says which keys it has read.
     pub(crate) changed_during_script: Option<ChangedKeys>,
@@ -56,13 +57,13 @@ pub(crate) struct Tracking {
     /// The keys of `in_flight_read_keys` that may have changed.
     pub(super) stale_keys: BTreeSet<Vec<u8>>,
     /// Any key of `in_flight_read_keys` may have changed.
-    pub(super) is_all_stale: bool,
+    pub(super) all_reads_may_be_stale: bool,
     /// The log positions of the client's recent writes, if it has asked for `NOLOOP`.
-    own_write_positions: BTreeSet<(GroupId, Index, u32)>,
+    own_write_log_positions: BTreeSet<(GroupId, Index, u32)>,
     pub(crate) own_writes: OwnWrites,
 }
 
-/// The keys that have changed since a script was sent.
+/// The keys that changed while a tracking client's script was in flight, and which the script may have read.
 #[derive(Debug, Default)]
 pub(crate) struct ChangedKeys {
     keys: BTreeSet<Vec<u8>>,
@@ -80,8 +81,8 @@ impl ChangedKeys {
 impl Tracking {
     pub(crate) fn new(options: TrackingOptions) -> Self {
         let TrackingOptions { mode, no_loop, redirect: target } = options;
-        let redirection = target.map(|target| Redirect { target, ..Redirect::default() });
-        Self { mode, redirection, no_loop, ..Self::default() }
+        let redirect = target.map(|target| Redirect { target, ..Redirect::default() });
+        Self { mode, redirect, no_loop, ..Self::default() }
     }
 
     /// Whether the client tracks keys by prefix (`BCAST`), whoever reads them.
@@ -90,7 +91,7 @@ impl Tracking {
     }
 
     pub(super) fn is_redirect_broken(&self) -> bool {
-        self.redirection.as_ref().is_some_and(|redirection| redirection.is_broken)
+        self.redirect.as_ref().is_some_and(|redirection| redirection.is_broken)
     }
 
     /// The number of the client's `BCAST` prefixes. A client that has named none has the empty one.
@@ -108,7 +109,7 @@ impl Tracking {
         }
     }
 
-    /// Whether all keys that the current command reads are tracked, whichever they are.
+    /// Whether `CLIENT TRACKING` records every key that the current command reads, regardless of the key's name.
     pub(crate) fn tracks_all_reads(&self) -> bool {
         !self.is_bcast_mode() && self.would_track(&[])
     }
@@ -116,7 +117,7 @@ impl Tracking {
     /// Records the keys that the client's finished script has read. `None`: there were too many to list.
     pub(crate) fn end_script(&mut self, keys: Option<Vec<&[u8]>>) {
         let changed = self.changed_during_script.take().unwrap_or_default();
-        self.is_all_stale |= keys.is_none();
+        self.all_reads_may_be_stale |= keys.is_none();
         for key in keys.into_iter().flatten() {
             if changed.all_changed || changed.keys.contains(key) {
                 self.stale_keys.insert(key.to_vec());
@@ -132,31 +133,31 @@ impl Tracking {
         }
     }
 
-    /// Takes the keys that the current command or transaction reads. `keeps_caching`: `CLIENT CACHING` stays in force.
+    /// Takes the keys that the current command or transaction reads. Resets `CLIENT CACHING`, unless `keeps_caching`.
     pub(crate) fn take_command_keys(&mut self, keeps_caching: bool) -> Vec<Vec<u8>> {
         self.has_caching_override &= keeps_caching;
         std::mem::take(&mut self.command_keys)
     }
 
     /// Records that a group has executed one of the client's commands.
-    pub(crate) fn record_executed(&mut self, execution: ExecutionInfo) {
-        let ExecutionInfo { log_position, reports_changes } = execution;
-        if !reports_changes {
+    pub(crate) fn record_command_executed(&mut self, execution: CommandTrackingInfo) {
+        let CommandTrackingInfo { log_position, group_reports_key_changes } = execution;
+        if !group_reports_key_changes {
             self.stale_keys.extend(self.in_flight_read_keys.iter().cloned());
             self.changed_during_script.iter_mut().for_each(|changed| changed.all_changed = true);
         }
         if let Some(position) = log_position.filter(|_| self.no_loop) {
             // Forgetting own writes is safe: the client merely gets extra invalidations.
-            if self.own_write_positions.len() >= OWN_WRITES_MAX {
-                self.own_write_positions.clear();
+            if self.own_write_log_positions.len() >= OWN_WRITES_MAX {
+                self.own_write_log_positions.clear();
             }
-            self.own_write_positions.insert(position);
+            self.own_write_log_positions.insert(position);
         }
     }
 
     /// Whether the write at this log position is the client's own, and `NOLOOP` spares it the invalidation.
     pub(crate) fn is_own_write(&self, by: Option<(GroupId, Index, u32)>) -> bool {
-        by.is_some_and(|position| self.own_write_positions.contains(&position))
+        by.is_some_and(|position| self.own_write_log_positions.contains(&position))
     }
 
     /// The flags that `CLIENT TRACKINGINFO` lists.
@@ -183,27 +184,28 @@ pub(crate) fn prefix_of<'a>(prefixes: &'a BTreeSet<Vec<u8>>, key: &[u8]) -> Opti
 /// A client's pipelined writes whose invalidations may not have arrived yet.
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
-    /// The groups that have executed the caching client's own writes.
+    /// The groups that have executed writes from this `CLIENT TRACKING` client.
     pub(crate) groups: VecSet<GroupId>,
     /// The IDs of multi-step commands that are answered but are still writing to other groups.
     pub(crate) unfinished_jobs: BTreeSet<u64>,
     /// Whether the client must drop its whole cache, because it is unknown when the invalidations will arrive.
     pub(crate) must_invalidate_all: bool,
-    /// The ID of the barrier that holds the replies until these writes' invalidations arrive, once it is started.
-    pub(crate) barrier_id: Option<u64>,
-    /// The position of an empty reply after the first write's, which blocks later replies until invalidations are sent.
-    pub(super) placeholder_reply: Option<u64>,
+    /// The ID of the wait, once begun, that delays the client's replies until its own writes' invalidations arrive.
+    pub(crate) invalidation_barrier_id: Option<u64>,
+    /// The reply queue position of an empty placeholder, put right after the reply to the client's first write. It
+    /// holds back later replies until the cache invalidations are sent.
+    pub(super) placeholder_reply_position: Option<u64>,
     /// Whether the connection is paused until the cache invalidations for its own completed writes arrive.
-    pub(super) is_waiting: bool,
+    pub(super) awaits_invalidations: bool,
 }
 
 /// The details of an executed command that client tracking needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ExecutionInfo {
+pub(crate) struct CommandTrackingInfo {
     /// The command's log position, if it may have changed something.
     pub(crate) log_position: Option<(GroupId, Index, u32)>,
     /// Whether this node learns which keys change in the command's group.
-    pub(crate) reports_changes: bool,
+    pub(crate) group_reports_key_changes: bool,
 }
 
 /// The keys that a client is to drop from its cache; `None` for all.

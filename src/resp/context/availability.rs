@@ -5,15 +5,15 @@ use sunstar_base::Time;
 /// A node that has started and has not applied its log yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Loading {
+pub struct LoadingProgress {
     /// The share of the log that is applied, in percent.
     pub percent: u8,
     /// Whether commands must wait for the log replay. If false, other nodes lead the affected groups, and serve them.
     pub blocks_commands: bool,
 }
 
-impl Loading {
-    /// Creates a loading state.
+impl LoadingProgress {
+    /// Creates the status of a starting node that has loaded `percent` of its data.
     pub const fn new(percent: u8, blocks_commands: bool) -> Self {
         Self { percent, blocks_commands }
     }
@@ -26,29 +26,29 @@ impl Loading {
 
 /// Whether the node can serve clients, and since when it cannot.
 #[derive(Debug, Default)]
-pub(crate) struct Availability {
+pub(crate) struct NodeAvailability {
     /// The progress of loading that the driver has reported last.
-    pub(crate) loading: Option<Loading>,
-    /// The start of the current period in which the node is loading or partitioned.
+    pub(crate) loading: Option<LoadingProgress>,
+    /// Since when the node has been unavailable, because it is loading its data or is cut off from the cluster.
     pub(super) unavailable_since: Option<Time>,
     /// When the node became unable to serve non-cluster clients, which need every slot.
-    pub(super) standalone_down_since: Option<Time>,
+    pub(super) plain_listener_down_since: Option<Time>,
     /// When commands began to wait for the node to replay its log after starting.
-    pub(super) loading_wait_since: Option<Time>,
-    /// When this node was partitioned from slots that other nodes may still serve to non-cluster clients.
+    pub(super) waiting_for_replay_since: Option<Time>,
+    /// Since when this node cannot reach some slots, which a non-cluster client might still reach through another node.
     pub(super) partitioned_since: Option<Time>,
-    /// Whether the node was available since it last closed its non-cluster connections, and so may have new Sentinel
-    /// clients.
+    /// Whether the node has been available since an outage last made it disconnect its non-cluster clients. If so, new
+    /// Sentinel clients may have connected.
     pub(super) was_available: bool,
     /// Whether data commands are rejected, because the node has been partitioned from all slots for a while.
     pub(super) refuses_data_commands: bool,
 }
 
-impl Availability {
-    /// Whether commands other than `PING` may be refused.
+impl NodeAvailability {
+    /// Whether the node is still replaying its log, so that commands other than `PING` may be delayed or rejected too.
     #[inline]
     pub(crate) const fn blocks_commands(&self) -> bool {
-        self.loading_wait_since.is_some()
+        self.waiting_for_replay_since.is_some()
     }
 
     /// Whether every command has to pass `Context::check_availability`.

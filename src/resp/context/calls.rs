@@ -19,8 +19,8 @@ pub(crate) struct EmbeddedClient {
     pub(crate) long_calls: LongCalls,
     /// The memory budget's charge for the long replies that the client core is fetching.
     pub(crate) long_reply_memory: MemoryCharge,
-    /// A reused buffer for the head of a call, which the command's arguments follow.
-    pub(crate) buffer: Vec<u8>,
+    /// A reused buffer for encoding the part of a request that precedes the command's arguments.
+    pub(crate) head_buffer: Vec<u8>,
 }
 
 impl EmbeddedClient {
@@ -37,11 +37,12 @@ impl EmbeddedClient {
         client.outwait_long_calls();
         client.share_stream(false);
         client.limit_long_replies(budget.limit);
-        let (pending, free_tickets, long_calls, long_reply_memory, buffer) = Default::default();
-        Self { client, pending, free_tickets, long_calls, long_reply_memory, buffer }
+        let (pending, free_tickets, long_calls, long_reply_memory, head_buffer) =
+            Default::default();
+        Self { client, pending, free_tickets, long_calls, long_reply_memory, head_buffer }
     }
 
-    pub(super) fn parked_entry(&mut self, command: &Parked) -> &mut Pending {
+    pub(super) fn pending_for_parked_command(&mut self, command: &Parked) -> &mut Pending {
         let ticket = usize::try_from(command.ticket()).expect("tickets are positions");
         self.pending[ticket].as_mut().expect("it has no outcome")
     }

@@ -9,9 +9,9 @@ pub enum DropReason {
     /// The client reads no replies, and its pipeline exceeds `client-query-buffer-limit`.
     PipelineTooLong,
     /// The client reads no replies, and the memory budget is used up.
-    OverBudget,
+    OverMemoryBudget,
     /// The client is idle, and holds budgeted memory that other clients need.
-    HoldsMemory,
+    IdleHoldingMemory,
     /// A reason that has nothing to do with the client's own buffers. The text is only for the log.
     Other(&'static str),
 }
@@ -30,11 +30,11 @@ impl DropReason {
                 "it takes no replies, and its pipeline exceeds client-query-buffer-limit: send shorter pipelines, or \
                  read while writing"
             }
-            Self::OverBudget => {
+            Self::OverMemoryBudget => {
                 "it takes no replies, and what is held for such clients has reached half of --memory: send shorter \
                  pipelines, read while writing, or raise --memory"
             }
-            Self::HoldsMemory => {
+            Self::IdleHoldingMemory => {
                 "it has left a long command unfinished or long replies untaken for 10 seconds, and other clients need \
                  the memory"
             }

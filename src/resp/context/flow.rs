@@ -20,19 +20,19 @@ use crate::protocol::MemoryCharge;
 /// A client that has read no output for this long counts as stuck.
 const CLIENT_STUCK_AFTER: Micros = Micros::from_millis(100);
 
-/// How long a client may go without reading once no more of its pipeline can be buffered.
+/// How long a client may leave its replies unread once the server can buffer no more of its pipelined commands.
 const STUCK_CLIENT_TIMEOUT: Micros = Micros::from_secs(10);
 
 /// How long a shortage of the memory budget is remembered. Every core checks its clients within that time.
 const MEMORY_SHORTAGE_TTL: Micros = Micros::from_secs(2);
 
-/// The approximate limit on bytes read after a blocked command, which are read to detect a disconnect.
-const BLOCKED_INPUT_MAX: usize = 4 << 20;
+/// A blocked client's socket is still read, to detect a disconnect. This is roughly the most that is buffered.
+const INPUT_WHILE_BLOCKED_MAX: usize = 4 << 20;
 
 impl Context {
-    /// Offers the free memory budget to the client core for fetching long replies, and records any shortage.
+    /// Tells the gateway's internal client how much memory it may use to fetch long replies, and records any shortage.
     #[inline]
-    pub(crate) fn update_fetch_budget(&mut self) {
+    pub(crate) fn update_long_reply_budget(&mut self) {
         let calls = &mut self.calls;
         calls.long_reply_memory = MemoryCharge::default();
         calls.client.offer_room(self.budget.available_bytes());
@@ -59,13 +59,13 @@ impl Context {
                 || multi.queued.as_deref().is_some_and(is_long));
         (self.has_memory_shortage() || self.flow_control.other_core_lacks_memory)
             && (is_unread || is_unfinished)
-            && self.now.since(state.client.last_active.max(replies.last_read_at))
+            && self.now.since(state.client.last_active.max(replies.client_last_read_output_at))
                 >= STUCK_CLIENT_TIMEOUT
     }
 
     pub(crate) fn is_client_stuck(&self, state: &Connection) -> bool {
         state.replies.unsent_bytes > 0
-            && self.now.since(state.replies.last_read_at) >= CLIENT_STUCK_AFTER
+            && self.now.since(state.replies.client_last_read_output_at) >= CLIENT_STUCK_AFTER
     }
 
     /// Whether a client's next command must wait until the client has read some replies.
@@ -80,8 +80,8 @@ impl Context {
         if !state.replies.chunked_output.is_empty() && self.budget.available_bytes() == 0 {
             return true;
         }
-        // A client may write its whole pipeline before it reads, so raise its limit on unread replies by the size of
-        // its executed commands plus 1/8 of its buffered input.
+        // A client that writes its whole pipeline before reading would deadlock at the limit on unread replies. So
+        // raise that limit by the size of its executed commands plus 1/8 of its buffered input.
         let is_ahead = self.is_client_stuck(state) && state.auth.login.is_some();
         let credit =
             if is_ahead { state.input.executed_bytes + state.input.backlog() / 8 } else { 0 };
@@ -91,65 +91,65 @@ impl Context {
     /// Pauses or resumes the reading of a client's socket.
     #[inline]
     pub(crate) fn throttle_input(&mut self, state: &mut Connection) {
+        use Output::{PauseReading, ResumeReading};
         let pauses = state.input.backlog() >= READ_AHEAD_MAX && self.should_pause_input(state);
         if pauses != std::mem::replace(&mut state.input.is_paused, pauses) {
             let connection = state.id;
-            self.outbox.emit(if pauses {
-                Output::PauseReading { connection }
-            } else {
-                Output::ResumeReading { connection }
-            });
+            let output =
+                if pauses { PauseReading { connection } } else { ResumeReading { connection } };
+            self.outbox.emit(output);
         }
     }
 
     fn should_pause_input(&mut self, state: &Connection) -> bool {
+        use DropReason::{OverMemoryBudget, PipelineTooLong};
         let ahead = state.input.backlog();
         // To notice that a blocked client has left, the gateway must read all that it has sent.
         if state.awaits_element() {
-            return ahead >= BLOCKED_INPUT_MAX;
+            return ahead >= INPUT_WHILE_BLOCKED_MAX;
         }
         if !state.replies.is_full || state.auth.login.is_none() {
             return state.is_waiting() || !state.input.backlog.is_empty();
         }
-        let is_too_long = ahead >= self.stats.parameters.get_usize(Parameter::QueryBufferMax);
+        let is_too_long = ahead >= self.stats.node_parameters.get_usize(Parameter::QueryBufferMax);
         if self.is_client_stuck(state) && !is_too_long && self.budget.available_bytes() > 0 {
             return false;
         }
         let is_overdue = self.is_client_stuck(state)
-            && self.now.since(state.replies.last_read_at) >= STUCK_CLIENT_TIMEOUT;
+            && self.now.since(state.replies.client_last_read_output_at) >= STUCK_CLIENT_TIMEOUT;
         let holds_budget =
             !state.input.backlog.is_empty() || !state.replies.chunked_output.is_empty();
         if is_overdue && (is_too_long || holds_budget) {
-            let reason =
-                if is_too_long { DropReason::PipelineTooLong } else { DropReason::OverBudget };
+            let reason = if is_too_long { PipelineTooLong } else { OverMemoryBudget };
             self.outbox.emit(Output::Disconnect { connection: state.id, reason });
         }
         self.flow_control.paused_connections.insert(state.id);
         let recheck_at = self.now + Micros(CLIENT_STUCK_AFTER.0 / 2);
-        self.flow_control.recheck_paused_at.get_or_insert(recheck_at);
+        self.flow_control.recheck_paused_clients_at.get_or_insert(recheck_at);
         true
     }
 
     /// Rechecks the clients whose sockets are paused, if the check is due.
     pub(crate) fn check_paused_clients(&mut self) {
-        if self.flow_control.recheck_paused_at.take_if(|at| *at <= self.now).is_some() {
+        if self.flow_control.recheck_paused_clients_at.take_if(|at| *at <= self.now).is_some() {
             self.outbox.runnable.extend(std::mem::take(&mut self.flow_control.paused_connections));
         }
     }
 
     /// Whether a long command, call or reply is still being copied, and needs another event-loop turn.
-    pub(crate) fn has_pending_copies(&self) -> bool {
-        !self.flow_control.copying_connections.is_empty() || self.calls.long_calls.is_coalescing()
+    pub(crate) fn is_copying_large_payload(&self) -> bool {
+        !self.flow_control.connections_to_resume_copy.is_empty()
+            || self.calls.long_calls.has_fragmented_calls()
     }
 
     /// Continues copying the long commands, calls and replies that take several event-loop turns.
-    pub(crate) fn begin_turn(&mut self) {
-        for connection in self.flow_control.copying_connections.drain(..) {
+    pub(crate) fn continue_payload_copies(&mut self) {
+        for connection in self.flow_control.connections_to_resume_copy.drain(..) {
             if let Some(state) = self.connections.get_mut(connection) {
-                state.copied_this_turn = 0;
+                state.bytes_copied_this_turn = 0;
                 self.outbox.runnable.push_back(connection);
             }
         }
-        self.calls.long_calls.coalesce_fragments(&mut self.calls.client, &self.budget, self.now);
+        self.calls.long_calls.concatenate_fragments(&mut self.calls.client, &self.budget, self.now);
     }
 }

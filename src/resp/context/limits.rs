@@ -19,7 +19,7 @@ const CLIENT_CHECK_INTERVAL: Micros = Micros::from_secs(1);
 const LOGIN_TIMEOUT: Micros = Micros::from_secs(30);
 
 /// The maximum bytes of unread replies for a client that has not logged in.
-const NO_LOGIN_OUTPUT_MAX: usize = 16 << 10;
+const UNAUTHENTICATED_OUTPUT_MAX: usize = 16 << 10;
 
 const LOGIN_TIMED_OUT: DropReason = DropReason::Other("it did not authenticate in time");
 const IDLE_TIMEOUT: DropReason = DropReason::Other("it said nothing for too long (timeout)");
@@ -28,7 +28,7 @@ impl Context {
     /// Whether `maxclients` allows another client, given the number of clients `elsewhere`, on the node's other cores.
     pub(crate) fn can_accept_client(&self, elsewhere: usize) -> bool {
         let clients = (self.connections.client_count() + elsewhere) as u64;
-        clients < self.stats.parameters.get_u64(Parameter::ClientsMax)
+        clients < self.stats.node_parameters.get_u64(Parameter::ClientsMax)
     }
 
     /// Sends a new client an error, and closes its connection.
@@ -41,9 +41,9 @@ impl Context {
     /// Returns the bytes of replies that a client may leave unread before its next commands wait.
     pub(crate) fn unread_bytes_max(&self, state: &Connection) -> usize {
         if state.auth.login.is_none() {
-            return NO_LOGIN_OUTPUT_MAX;
+            return UNAUTHENTICATED_OUTPUT_MAX;
         }
-        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.get_u64(limit));
+        let [hard, soft, _] = limits_of(state).map(|it| self.stats.node_parameters.get_u64(it));
         let limit = usize::try_from(hard.max(soft)).unwrap_or(usize::MAX);
         if limit == 0 { UNREAD_MAX } else { UNREAD_MAX.max(limit.saturating_add(1)) }
     }
@@ -58,11 +58,11 @@ impl Context {
         let replies_max = self.unread_bytes_max(state);
         let Some(state) = self.connections.get_mut(connection) else { return };
         if bytes < state.replies.unsent_bytes || state.replies.unsent_bytes == 0 {
-            (state.replies.last_read_at, state.input.executed_bytes) = (self.now, 0);
+            (state.replies.client_last_read_output_at, state.input.executed_bytes) = (self.now, 0);
         }
         state.replies.unsent_bytes = bytes;
         if withheld > 0 && bytes < CHUNK_BYTES {
-            self.outbox.to_flush.push(connection);
+            self.outbox.connections_to_flush.push(connection);
         }
         let resumes = state.replies.is_full && bytes + withheld < replies_max;
         if self.check_output_limit(connection) && resumes {
@@ -73,7 +73,7 @@ impl Context {
     /// Applies `client-output-buffer-limit` to a client, and returns whether it stays connected.
     pub(crate) fn check_output_limit(&mut self, connection: ConnectionId) -> bool {
         let Some(state) = self.connections.get_mut(connection) else { return false };
-        let [hard, soft, _] = limits_of(state).map(|limit| self.stats.parameters.get_u64(limit));
+        let [hard, soft, _] = limits_of(state).map(|it| self.stats.node_parameters.get_u64(it));
         let bytes = (state.replies.unsent_bytes + state.replies.chunked_output.len()) as u64;
         let is_above_soft = soft > 0 && bytes > soft;
         state.replies.over_soft_limit_since =
@@ -85,28 +85,28 @@ impl Context {
         stays
     }
 
-    /// Returns when `check_clients` is due. It runs whenever there are clients, so `now` is recent when a connection
-    /// closes.
-    pub(crate) fn next_client_check(&self) -> Option<Time> {
+    /// Returns when `close_idle_or_slow_clients` is next due. It is scheduled whenever any client is connected, which also keeps the
+    /// cached time `now` fresh for when a connection closes.
+    pub(crate) fn next_client_check_at(&self) -> Option<Time> {
         (self.connections.client_count() > 0)
             .then(|| self.clients_checked_at + CLIENT_CHECK_INTERVAL)
     }
 
     /// Closes clients that have been idle or slow for too long. Returns whether the check was due.
-    pub(crate) fn check_clients(&mut self) -> bool {
+    pub(crate) fn close_idle_or_slow_clients(&mut self) -> bool {
         if self.now.since(self.clients_checked_at) < CLIENT_CHECK_INTERVAL {
             return false;
         }
         self.clients_checked_at = self.now;
-        let parameters = &self.stats.parameters;
-        let idle = Micros::from_secs(parameters.get_u64(Parameter::IdleSeconds));
+        let parameters = &self.stats.node_parameters;
+        let idle = Micros::from_secs(parameters.get_u64(Parameter::ClientIdleSeconds));
         for state in self.connections.iter() {
             let [_, _, seconds] = limits_of(state).map(|limit| parameters.get_u64(limit));
             let is_long_ago = |since| self.now.since(since) >= Micros::from_secs(seconds);
             let is_slow = state.replies.over_soft_limit_since.is_some_and(is_long_ago);
-            let active_at = state.client.last_active.max(state.replies.last_read_at);
+            let active_at = state.client.last_active.max(state.replies.client_last_read_output_at);
             let is_silent = idle.0 > 0 && self.now.since(active_at) > idle;
-            let is_listening = state.modes.is_monitor || state.subscriber.is_some();
+            let is_listening = state.client_modes.is_monitor || state.subscriber.is_some();
             let is_idle = is_silent && !state.is_waiting() && !is_listening;
             let uses_sentinel =
                 state.client.sentinel_usage.sent_sentinel_command || state.subscriber.is_some();
@@ -118,7 +118,7 @@ impl Context {
                 (is_slow, DropReason::OutputLimit),
                 (is_idle, IDLE_TIMEOUT),
                 (is_late, LOGIN_TIMED_OUT),
-                (self.is_hoarding_memory(state), DropReason::HoldsMemory),
+                (self.is_hoarding_memory(state), DropReason::IdleHoldingMemory),
             ];
             if let Some(&(_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
                 self.outbox.emit(Output::Disconnect { connection: state.id, reason });

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use sunstar_base::{Slot, Time};
 use sunstar_client::core::{Core, LongCall};
 
-use crate::protocol::{ENVELOPE_BYTES_MAX, MemoryBudget, MemoryCharge, Rope, SharedBytes};
+use crate::protocol::{BYTES_AROUND_PAYLOAD_MAX, MemoryBudget, MemoryCharge, Rope, SharedBytes};
 
-/// The maximum bytes that are copied together in one event-loop turn.
+/// The maximum bytes copied per event-loop turn when the fragments of long commands are joined into one buffer.
 const COPY_BYTES_PER_TURN: usize = 4 << 20;
 
 /// One core's calls that are too long for a single frame.
@@ -20,8 +20,8 @@ pub(crate) struct LongCalls {
     new: Vec<UnsubmittedCall>,
     /// The calls whose fragments must be concatenated before sending. The first is being copied into `buffer`.
     fragmented_calls: VecDeque<UnsubmittedCall>,
-    buffer: Vec<u8>,
-    /// The memory budget charged for each long request's buffer, by ticket, until the embedded client is done with it.
+    concatenation_buffer: Vec<u8>,
+    /// The memory reserved for each long request's buffer, by request ID. Held until the client core is done with it.
     memory_charges: BTreeMap<usize, MemoryCharge>,
 }
 
@@ -31,13 +31,13 @@ struct UnsubmittedCall {
     slot: Slot,
     is_read: bool,
     length: usize,
-    pieces: VecDeque<SharedBytes>,
+    payload_fragments: VecDeque<SharedBytes>,
 }
 
 impl LongCalls {
     pub(super) fn push(&mut self, ticket: usize, slot: Slot, call: Rope, is_read: bool) {
-        let (length, pieces) = (call.len(), call.into_pieces().into());
-        self.new.push(UnsubmittedCall { ticket, slot, is_read, length, pieces });
+        let (length, payload_fragments) = (call.len(), call.into_pieces().into());
+        self.new.push(UnsubmittedCall { ticket, slot, is_read, length, payload_fragments });
     }
 
     #[inline]
@@ -45,7 +45,7 @@ impl LongCalls {
         !self.new.is_empty()
     }
 
-    pub(crate) fn is_coalescing(&self) -> bool {
+    pub(crate) fn has_fragmented_calls(&self) -> bool {
         !self.fragmented_calls.is_empty()
     }
 
@@ -56,48 +56,58 @@ impl LongCalls {
         }
     }
 
-    /// Submits the new long requests that are nearly all in one buffer, and queues the rest for `coalesce_fragments`.
+    /// Submits each new large request whose bytes are nearly all in one buffer. The other requests are queued, so that
+    /// `concatenate_fragments` first copies their pieces together.
     #[cold]
     pub(crate) fn submit_new_calls(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
         for mut call in std::mem::take(&mut self.new) {
-            let is_body =
-                |it: &SharedBytes| call.length - it.len() <= ENVELOPE_BYTES_MAX && it.is_unique();
-            let longest = (0..call.pieces.len()).max_by_key(|&at| call.pieces[at].len());
-            let Some(at) = longest.filter(|&at| is_body(&call.pieces[at])) else {
+            let is_body = |it: &SharedBytes| {
+                call.length - it.len() <= BYTES_AROUND_PAYLOAD_MAX && it.is_unique()
+            };
+            let fragments = &mut call.payload_fragments;
+            let longest = (0..fragments.len()).max_by_key(|&at| fragments[at].len());
+            let Some(at) = longest.filter(|&at| is_body(&fragments[at])) else {
                 self.fragmented_calls.push_back(call);
                 continue;
             };
             let join = |pieces: &VecDeque<SharedBytes>| {
                 pieces.iter().map(|it| &it[..]).collect::<Vec<_>>().concat()
             };
-            let after = join(&call.pieces.split_off(at + 1));
-            let body = call.pieces.pop_back().and_then(SharedBytes::into_buffer);
-            let ((buffer, body), before) = (body.expect("it is unique"), join(&call.pieces));
+            let after = join(&fragments.split_off(at + 1));
+            let body = fragments.pop_back().and_then(SharedBytes::into_buffer);
+            let ((buffer, body), before) = (body.expect("it is unique"), join(fragments));
             self.memory_charges.insert(call.ticket, budget.charge(call.length));
             call.submit(core, now, LongCall { before, buffer, body, after, ..LongCall::default() });
         }
     }
 
-    /// Copies up to `COPY_BYTES_PER_TURN` bytes of fragmented calls together, and submits each call that is complete.
-    pub(crate) fn coalesce_fragments(&mut self, core: &mut Core, budget: &MemoryBudget, now: Time) {
+    /// Joins the fragments of long requests, up to `COPY_BYTES_PER_TURN` bytes, and submits each one that is complete.
+    pub(crate) fn concatenate_fragments(
+        &mut self,
+        core: &mut Core,
+        budget: &MemoryBudget,
+        now: Time,
+    ) {
         let mut left = COPY_BYTES_PER_TURN;
         while left > 0
             && let Some(call) = self.fragmented_calls.front_mut()
         {
-            self.buffer.reserve_exact(call.length - self.buffer.len());
+            self.concatenation_buffer.reserve_exact(call.length - self.concatenation_buffer.len());
             while left > 0
-                && let Some(piece) = call.pieces.pop_front()
+                && let Some(piece) = call.payload_fragments.pop_front()
             {
                 let count = piece.len().min(left);
-                self.buffer.extend_from_slice(&piece[..count]);
+                self.concatenation_buffer.extend_from_slice(&piece[..count]);
                 left -= count;
                 if count < piece.len() {
-                    call.pieces.push_front(piece.slice(count..piece.len()));
+                    call.payload_fragments.push_front(piece.slice(count..piece.len()));
                 }
             }
-            self.memory_charges.insert(call.ticket, budget.charge(self.buffer.len()));
-            if let Some(call) = self.fragmented_calls.pop_front_if(|call| call.pieces.is_empty()) {
-                let (buffer, body) = (std::mem::take(&mut self.buffer), 0..call.length);
+            self.memory_charges.insert(call.ticket, budget.charge(self.concatenation_buffer.len()));
+            let calls = &mut self.fragmented_calls;
+            if let Some(call) = calls.pop_front_if(|call| call.payload_fragments.is_empty()) {
+                let (buffer, body) =
+                    (std::mem::take(&mut self.concatenation_buffer), 0..call.length);
                 call.submit(core, now, LongCall { buffer, body, ..LongCall::default() });
             }
         }

@@ -6,7 +6,7 @@ use sunstar_acl::{Edit, EditAnswer, LogEntry};
 use sunstar_base::{Change, ConnectionId, Time};
 use sunstar_wire::pubsub::PubSubReply;
 
-use crate::connection::{CancelReason, Filter, StaleKeys, TrackingOptions};
+use crate::connection::{CancelReason, ClientFilter, StaleKeys, TrackingOptions};
 use crate::node::ParameterChange;
 use crate::stats::{Latencies, SlowCommand, StatsReport};
 
@@ -19,7 +19,7 @@ pub(crate) struct Pause {
 
 impl Pause {
     /// Whether a command has to wait; `writes`: it may change something.
-    pub(crate) fn blocks(self, writes: bool, now: Time) -> bool {
+    pub(crate) fn delays_command(self, writes: bool, now: Time) -> bool {
         now < self.until && (!self.writes_only || writes)
     }
 
@@ -37,11 +37,11 @@ pub struct Message(pub(crate) MessageBody);
 #[derive(Debug)]
 pub(crate) enum MessageBody {
     /// A request, which is answered by a `Response` with the same ticket.
-    Request { ticket: u64, request: CoreQuery },
+    Request { request_id: u64, request: CoreQuery },
     /// The sending core's response to the request with this ticket.
-    Response { ticket: u64, response: CoreReply },
+    Response { request_id: u64, response: CoreReply },
     /// Whether the sending core has `MONITOR` clients from now on.
-    HasMonitors(bool),
+    HasMonitorClients(bool),
     /// Lines for the receiving core's `MONITOR` clients.
     MonitorLines(Vec<u8>),
     /// Whether the sending core has tracking clients from now on.
@@ -49,20 +49,20 @@ pub(crate) enum MessageBody {
     /// Changed keys, for the receiving core's tracking clients.
     ChangedKeys(Vec<Change>),
     /// A numbered marker that the receiving core echoes, which proves that its earlier key changes have all arrived.
-    TrackingBarrier(u64),
-    /// Acknowledges the `TrackingBarrier` with this number.
-    TrackingBarrierAck(u64),
+    InvalidationBarrier(u64),
+    /// Acknowledges the `InvalidationBarrier` with this number.
+    InvalidationBarrierAck(u64),
     /// Invalidations of the sender's connection `source`, for the client `target`.
     Invalidations { source: ConnectionId, target: u64, stale_keys: Vec<StaleKeys> },
     /// The client `target`, to which the connection `source` redirects its invalidations, no longer exists.
-    RedirectBroken { source: ConnectionId, target: u64 },
+    TrackingRedirectBroken { source: ConnectionId, target: u64 },
 }
 
 /// A request that is sent to every core of the node.
 #[derive(Clone, Debug)]
 pub(crate) enum CoreQuery {
-    ListClients(Filter),
-    Kill(Filter),
+    ListClients(ClientFilter),
+    Kill(ClientFilter),
     /// End the wait of the client with this ID.
     Unblock(u64, CancelReason),
     /// Begin a `CLIENT PAUSE`, or end it with `None`.
@@ -90,10 +90,10 @@ pub(crate) enum CoreQuery {
 #[derive(Clone, Debug)]
 pub(crate) enum CoreReply {
     Done,
-    /// Whether the core has the target of a `REDIRECT`.
+    /// Whether the client named in `CLIENT TRACKING … REDIRECT` is connected to the replying core.
     HasRedirectTarget(bool),
-    /// The clients that the core has listed, closed or unblocked, in the form in which brokers merge them.
-    Clients(PubSubReply),
+    /// The core's result for `CLIENT LIST`, `KILL` or `UNBLOCK`. It is a `PubSubReply` so that brokers can merge it.
+    MatchedClients(PubSubReply),
     StatsReport(Box<StatsReport>),
     SlowCommands(VecDeque<SlowCommand>),
     Latencies(Latencies),

@@ -17,11 +17,11 @@ mod service;
 mod state;
 mod submit;
 
-pub use availability::Loading;
+pub use availability::LoadingProgress;
 pub use drop_reason::DropReason;
 pub use messages::Message;
 pub(crate) use messages::{CoreQuery, CoreReply, MessageBody, Pause, sum_reports};
 pub use output::Output;
 pub(crate) use service::touches_data;
 pub(crate) use state::{Context, FlowControl};
-pub(crate) use submit::{build_call, write_call_prefix};
+pub(crate) use submit::{build_call, write_scope_and_name};

@@ -18,7 +18,7 @@ pub(crate) struct Outbox {
     /// The connections that are ready to execute their next commands.
     pub(crate) runnable: VecDeque<ConnectionId>,
     /// Connections that may have something to send or to close.
-    pub(crate) to_flush: Vec<ConnectionId>,
+    pub(crate) connections_to_flush: Vec<ConnectionId>,
     /// A scratch list of the connections that were just answered; empty when not in use.
     pub(crate) answered_connections: Vec<ConnectionId>,
     /// Tracking connections whose writes have completed, and that now wait for their invalidations.
@@ -39,7 +39,7 @@ impl Outbox {
 #[derive(Debug)]
 pub enum Output {
     /// An I/O action that the gateway's embedded native client requests, such as sending its buffered bytes.
-    ClientIo(Action),
+    EmbeddedClientIo(Action),
     /// Send bytes to a client.
     Send {
         /// The client's connection.
@@ -47,9 +47,9 @@ pub enum Output {
         /// Replies, or a part of a long one.
         bytes: Vec<u8>,
     },
-    /// Send bytes to a client, and call `on_reply_written` when the socket has accepted the last one. If `on_close` is
-    /// called first, the elements that the last reply has popped are pushed back.
-    SendAndConfirm {
+    /// Send bytes to a client, and call `on_reply_written` once the socket has accepted them all. They end with a
+    /// blocking pop's reply: if `on_close` is called first, the popped elements are put back.
+    SendAndReportWritten {
         /// The client's connection.
         connection: ConnectionId,
         /// Replies, of which the last holds popped elements.
@@ -78,7 +78,7 @@ pub enum Output {
         reason: DropReason,
     },
     /// Reports how much memory the gateway holds for a client, beside the bytes that its socket was given.
-    ClientMemory {
+    ReportClientMemory {
         /// The client's connection.
         connection: ConnectionId,
         /// The approximate number of bytes.
@@ -94,14 +94,14 @@ pub enum Output {
     /// Edit the cluster's users, and answer by `on_users_edited`.
     EditUsers {
         /// The ticket to pass to `on_users_edited`.
-        ticket: u64,
+        request_id: u64,
         /// The author of the edit, and the edit.
         request: Box<(String, Edit)>,
     },
-    /// Send a snapshot of the cluster to a client, for `SYNC`, then call `on_export`.
+    /// Send a snapshot of the cluster to a client, for `SYNC`, then call `on_rdb_exported`.
     ExportRdb {
-        /// The ticket to pass to `on_export`.
-        ticket: u64,
+        /// The ticket to pass to `on_rdb_exported`.
+        request_id: u64,
         /// The client's connection.
         connection: ConnectionId,
     },

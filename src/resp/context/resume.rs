@@ -6,7 +6,7 @@ use sunstar_wire::resp::Writer;
 
 use super::output::Output;
 use super::state::Context;
-use crate::connection::{ClientPhase, DeferredReply, QueueReason, UnsentWork};
+use crate::connection::{ClientPhase, DeferredReply, QueueReason, UnsentWorkKind};
 use crate::stats::Timing;
 
 impl Context {
@@ -18,8 +18,8 @@ impl Context {
     ) {
         let Some(mut state) = self.connections.take_out(awaited.connection) else { return };
         let timing = Timing { end: self.wall_time(), elapsed: self.now.since(awaited.started_at) };
-        state.complete(awaited.position, awaited.no_reply, |writer| write(self, writer));
-        self.stats.record_completed(&mut state, awaited.position, awaited.command, timing);
+        state.complete(awaited.reply_position, awaited.no_reply, |writer| write(self, writer));
+        self.stats.record_completed(&mut state, awaited.reply_position, awaited.command, timing);
         self.connections.put_back(state);
         self.resume_connection(awaited.connection);
     }
@@ -31,14 +31,14 @@ impl Context {
         }
     }
 
-    /// Requeues a command that the client core returned unexecuted, because it must wait for earlier pipelined commands.
+    /// Puts an unexecuted command back in its connection's queue, because earlier pipelined commands must run first.
     pub(crate) fn requeue_unexecuted(&mut self, command: Parked) {
-        let pending = *self.calls.parked_entry(&command);
+        let pending = *self.calls.pending_for_parked_command(&command);
         let Some(state) = self.connections.get_mut(pending.connection) else {
             return self.calls.client.resume(self.now, &command);
         };
         let queue = state.batch.queue.get_or_insert_default();
-        queue.requeue(pending, command.slot(), QueueReason::Parked(command));
+        queue.requeue(pending, command.slot(), QueueReason::BehindStoppedCommand(command));
         if state.batch.unsent_work().is_some() {
             self.resume_connection(pending.connection);
         }
@@ -49,8 +49,8 @@ impl Context {
         let Some(state) = self.connections.get_mut(connection) else { return };
         if let Some(stall) = state.batch.unsent_work() {
             match stall {
-                UnsentWork::Commands => self.resend(connection),
-                UnsentWork::Publishes => {
+                UnsentWorkKind::Commands => self.resend(connection),
+                UnsentWorkKind::DeferredPublishes => {
                     let publishes = std::mem::take(&mut state.batch.deferred_publishes);
                     self.outbox.ready_publishes.extend(publishes);
                 }
@@ -70,20 +70,19 @@ impl Context {
         }
         if is_idle {
             state.maybe_release_pushes();
-            state.flush_stale_keys();
+            state.invalidate_stale_keys();
         }
-        self.outbox.to_flush.push(connection);
+        self.outbox.connections_to_flush.push(connection);
         let has_more =
-            state.input.is_paused || !state.input.is_empty() || state.multi.exec.is_some();
-        if has_more && state.batch.pacing.awaited_phase == Some(ClientPhase::AwaitingInput) {
-            // Hold the buffered commands to batch them with the client's next input. If that is late, the sequencer
-            // starts them.
+            state.input.is_paused || !state.input.is_empty() || state.multi.running_exec.is_some();
+        if has_more && state.batch.pacing.phase_while_awaited == Some(ClientPhase::AwaitingInput) {
+            // Wait, to batch the buffered commands with the client's next input. A timeout starts them if it is late.
             return;
         }
         if is_idle && (has_more || state.input.has_ended && !state.is_closing) {
             self.outbox.runnable.push_back(connection);
         } else if is_idle && let Some(bytes) = state.take_memory_report() {
-            self.outbox.emit(Output::ClientMemory { connection, bytes });
+            self.outbox.emit(Output::ReportClientMemory { connection, bytes });
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Tracks whether the node can serve clients, which load balancers and start scripts check with `PING` and `INFO`.
 //!
-//! Sentinel clients make no health checks: they stay until their connection ends. So a partitioned node closes its
-//! plain (non-cluster) connections. It cannot distinguish a partition from dead nodes, so it rejects the commands of
-//! new connections only if it can serve no slot.
+//! Sentinel clients make no such checks, and switch nodes only when their connection ends. So a partitioned node closes
+//! its non-cluster connections. The other nodes might be dead rather than cut off, though, so it rejects the commands
+//! of new connections only if it can serve no slot.
 
 use sunstar_base::{ConnectionId, Freshness, Micros, Time};
 use sunstar_commands::{Command, Flags, Id};
 
-use super::availability::Loading;
+use super::availability::LoadingProgress;
 use super::state::Context;
 use crate::connection::Connection;
 use crate::node::RedisMode;
@@ -28,20 +28,21 @@ impl Context {
         let loading = self.health.loading;
         let is_out = freshness == Freshness::Unconfirmed || loading.is_some();
         // Non-cluster clients need every slot, so a majority in only some groups is not enough.
-        let has_plain = self.listeners.has_standalone();
+        let has_plain = self.listeners.has_plain_listener();
         let trusts_leaders = freshness != Freshness::Unconfirmed;
-        let lacks_all =
-            has_plain && (self.is_removed() || self.view.reaches_no_quorum(trusts_leaders));
-        let lacks_slots = lacks_all || has_plain && self.view.is_in_minority();
-        let is_cut_off = lacks_all || lacks_slots && self.view.is_majority_unreachable();
+        let lacks_all = has_plain
+            && (self.is_node_removed() || self.topology.reaches_no_quorum(trusts_leaders));
+        let lacks_slots = lacks_all || has_plain && self.topology.is_in_minority();
+        let is_cut_off = lacks_all || lacks_slots && self.topology.is_majority_unreachable();
         let since = |known: Option<Time>, holds: bool| known.or(Some(self.now)).filter(|_| holds);
-        self.health.unavailable_since = since(self.health.unavailable_since, is_out);
-        self.health.standalone_down_since =
-            since(self.health.standalone_down_since, is_out || lacks_slots);
-        self.health.loading_wait_since =
-            since(self.health.loading_wait_since, loading.is_some_and(|it| it.blocks_commands));
-        self.health.partitioned_since = since(self.health.partitioned_since, is_cut_off);
-        self.health.was_available |= freshness == Freshness::Current && !is_out && !is_cut_off;
+        let blocks_commands = loading.is_some_and(|it| it.blocks_commands);
+        let health = &mut self.health;
+        health.unavailable_since = since(health.unavailable_since, is_out);
+        health.plain_listener_down_since =
+            since(health.plain_listener_down_since, is_out || lacks_slots);
+        health.waiting_for_replay_since = since(health.waiting_for_replay_since, blocks_commands);
+        health.partitioned_since = since(health.partitioned_since, is_cut_off);
+        health.was_available |= freshness == Freshness::Current && !is_out && !is_cut_off;
         self.health.refuses_data_commands = lacks_all && self.has_been_cut_off();
     }
 
@@ -51,7 +52,7 @@ impl Context {
         Some(since + PARTITION_CLOSE_DELAY)
     }
 
-    /// Returns the connections to close because of a partition: all non-cluster ones, once per outage.
+    /// Returns the non-cluster clients to disconnect, once per network partition, so that they try another node.
     pub(crate) fn take_connections_to_close(&mut self) -> Vec<ConnectionId> {
         if !(self.health.was_available && self.has_been_cut_off()) {
             return Vec::new();
@@ -74,8 +75,8 @@ impl Context {
         self.health.refuses_data_commands && mode.proxies()
     }
 
-    /// Rejects a command, and closes its connection after all received commands are answered. On a new connection the
-    /// command first waits for a majority, up to the usual timeout.
+    /// Rejects a command for lack of a quorum, and closes the connection once all received commands are answered. On a
+    /// new connection, the command first waits up to the usual timeout for the quorum to return.
     pub(crate) fn reject_and_close(
         &mut self,
         state: &mut Connection,
@@ -85,9 +86,10 @@ impl Context {
         if command.id == Id::MULTI {
             return Ok(());
         }
-        let waited = self.now.since(*state.auth.blocked_since.get_or_insert(self.now));
-        if !state.input.has_ended && waited < self.settings.command_timeout && !self.is_removed() {
-            return Err(self.postpone_briefly(state));
+        let waited = self.now.since(*state.auth.awaiting_acl_since.get_or_insert(self.now));
+        let may_wait = !state.input.has_ended && waited < self.settings.command_timeout;
+        if may_wait && !self.is_node_removed() {
+            return Err(self.postpone_command_briefly(state));
         }
         state.input.has_ended = true;
         Err(self.reject_or_abort(state, command, self.no_majority_error()))
@@ -95,29 +97,30 @@ impl Context {
 
     /// Returns the error for commands that need a majority, which this node does not reach.
     pub(crate) fn no_majority_error(&self) -> &'static str {
-        if self.is_removed() { NODE_REMOVED_ERROR } else { NO_MAJORITY }
+        if self.is_node_removed() { NODE_REMOVED_ERROR } else { NO_MAJORITY }
     }
 
     /// Whether the node reaches a majority, and so knows the cluster's state, as of the last `update_availability`.
     pub(crate) fn has_majority(&self) -> bool {
         let is_cut_off = self.health.unavailable_since.is_some() && self.health.loading.is_none();
-        !is_cut_off && self.health.partitioned_since.is_none() && !self.view.is_in_minority()
+        !is_cut_off && self.health.partitioned_since.is_none() && !self.topology.is_in_minority()
     }
 
     /// Returns the error for a health check, if the outage has exceeded the grace period or is permanent.
     pub(crate) fn outage_error(&self, mode: RedisMode) -> Option<String> {
         let since = match mode {
-            RedisMode::Plain => self.health.standalone_down_since,
+            RedisMode::Plain => self.health.plain_listener_down_since,
             RedisMode::Cluster => self.health.unavailable_since,
         };
         let loading = self.health.loading;
-        let is_for_good = since.is_some() && loading.is_none() && self.is_removed();
-        (is_for_good || self.is_past_grace_period(since))
-            .then(|| loading.map_or_else(|| self.no_majority_error().to_owned(), Loading::error))
+        let is_for_good = since.is_some() && loading.is_none() && self.is_node_removed();
+        (is_for_good || self.is_past_outage_grace_period(since)).then(|| {
+            loading.map_or_else(|| self.no_majority_error().to_owned(), LoadingProgress::error)
+        })
     }
 
-    /// Rejects or delays a command that is a health check during an outage, would wait for the loading, or needs a lost
-    /// majority.
+    /// Rejects or delays a command that the node cannot serve now: a health check during an outage, or a command that
+    /// needs data which is still loading or whose group has lost its majority.
     pub(crate) fn check_availability(
         &mut self,
         state: &mut Connection,
@@ -129,34 +132,36 @@ impl Context {
         // A subscriber's `PING` is a keepalive, not a health check: its connection should survive a short outage.
         let is_check = matches!(command.id, Id::PING | Id::ROLE)
             && state.multi.queued.is_none()
-            && !state.is_push_only();
+            && !state.is_resp2_subscriber();
         let would_wait = (command.id == Id::EXEC || !command.has(Flags::LOADING))
             && !command.is_container()
             && self.health.blocks_commands();
-        let is_held = would_wait && self.is_past_grace_period(self.health.loading_wait_since);
+        let is_held =
+            would_wait && self.is_past_outage_grace_period(self.health.waiting_for_replay_since);
+        let is_early_check = is_check && self.health.loading.is_some();
         match self.outage_error(state.mode()) {
             Some(error) if is_check || is_held => Err(self.reject_or_abort(state, command, &error)),
             // A start script that waits for the first `PONG` must not get it while the node loads.
-            None if is_check && self.health.loading.is_some() => Err(self.postpone_briefly(state)),
-            // If the command were sent to its loading group now, it could time out there.
-            _ if would_wait => Err(self.postpone_briefly(state)),
+            None if is_early_check => Err(self.postpone_command_briefly(state)),
+            // Delay the command here: its group is still loading after a restart, so it could time out if sent now.
+            _ if would_wait => Err(self.postpone_command_briefly(state)),
             _ => Ok(()),
         }
     }
 
-    fn is_past_grace_period(&self, since: Option<Time>) -> bool {
+    fn is_past_outage_grace_period(&self, since: Option<Time>) -> bool {
         since.is_some_and(|since| self.now.since(since) >= OUTAGE_GRACE)
     }
 
     fn has_been_cut_off(&self) -> bool {
         let has_lasted =
-            |since| self.is_removed() || self.now.since(since) >= PARTITION_CLOSE_DELAY;
+            |since| self.is_node_removed() || self.now.since(since) >= PARTITION_CLOSE_DELAY;
         self.health.partitioned_since.is_some_and(has_lasted)
     }
 
     /// Whether the node was removed from the cluster, so that waiting cannot help.
-    fn is_removed(&self) -> bool {
-        self.view.map.node(self.view.node).is_none()
+    fn is_node_removed(&self) -> bool {
+        self.topology.map.node(self.topology.node).is_none()
     }
 }
 

@@ -7,7 +7,7 @@ use sunstar_base::settings::ClusterSettings;
 use sunstar_base::{ConnectionId, Rules, Slot, Time, WallTime};
 use sunstar_commands::{Command, Id};
 
-use super::availability::Availability;
+use super::availability::NodeAvailability;
 use super::calls::EmbeddedClient;
 use super::messages::{Message, MessageBody, Pause};
 use super::output::{Outbox, Output};
@@ -18,20 +18,20 @@ use crate::protocol::{MemoryBudget, Verdict};
 use crate::stats::Stats;
 
 /// The bits of a client's ID that number it within its node.
-const LOCAL_ID_BITS: u32 = 40;
+const PER_NODE_CLIENT_ID_BITS: u32 = 40;
 
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) settings: Settings,
     pub(crate) listeners: Listeners,
-    pub(crate) view: TopologyView,
-    pub(crate) outages: Outages,
-    /// The map in `view` gives all slots to one group.
+    pub(crate) topology: TopologyView,
+    pub(crate) group_outages: Outages,
+    /// The map in `topology` gives all slots to one group.
     pub(crate) is_single_group: bool,
-    /// The features and behaviours of the newest cluster version that is in force, or is about to be.
+    /// The feature flags of the cluster's current version, or of the version that it is about to upgrade to.
     pub(crate) rules: Rules,
     /// The settings that the cluster has stored, without invalid values.
-    pub(crate) stored: ClusterSettings,
+    pub(crate) cluster_settings: ClusterSettings,
     /// The encoded events of scripts that ran at this gateway, until the statistics and `MONITOR` consume them.
     pub(crate) script_events: Vec<u8>,
     pub(crate) now: Time,
@@ -40,10 +40,10 @@ pub(crate) struct Context {
     pub(crate) calls: EmbeddedClient,
     pub(crate) stats: Stats,
     pub(crate) outbox: Outbox,
-    pub(crate) postponed: PostponedClients,
+    pub(crate) postponed_clients: PostponedClients,
     pub(crate) flow_control: FlowControl,
     pub(crate) budget: MemoryBudget,
-    pub(crate) health: Availability,
+    pub(crate) health: NodeAvailability,
     /// When clients were last checked for being silent or slow.
     pub(super) clients_checked_at: Time,
     /// The node is shutting down, so no client may wait for an element.
@@ -54,20 +54,20 @@ pub(crate) struct Context {
 #[derive(Debug, Default)]
 pub(crate) struct PostponedClients {
     pub(crate) connections: Vec<ConnectionId>,
-    pub(crate) pause: Option<Pause>,
-    /// When the postponed commands are tried again; set while any waits for the users, the login throttle or a group.
+    pub(crate) active_client_pause: Option<Pause>,
+    /// When to retry the postponed commands. Set while any waits for current ACLs, the login rate limit or a group.
     pub(crate) retry_at: Option<Time>,
 }
 
 /// Flow control state: the connections that must be revisited without an I/O event.
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    /// The connections that have copied bytes in this event-loop turn, and continue in the next.
-    pub(super) copying_connections: Vec<ConnectionId>,
-    /// The connections whose input is paused because of unread replies. They are rechecked at `recheck_paused_at`.
+    /// The connections that have used some of this event-loop turn's budget for copying data. They resume in the next.
+    pub(super) connections_to_resume_copy: Vec<ConnectionId>,
+    /// The connections whose input is paused because of unread replies. They are rechecked at `recheck_paused_clients_at`.
     pub(super) paused_connections: BTreeSet<ConnectionId>,
-    pub(crate) recheck_paused_at: Option<Time>,
-    /// The time until which this core reports a shortage of the memory budget.
+    pub(crate) recheck_paused_clients_at: Option<Time>,
+    /// Until this time, this core keeps reporting that the gateway's memory budget is running out.
     pub(crate) memory_short_until: Time,
     /// Whether another core reports a shortage of the memory budget.
     pub(crate) other_core_lacks_memory: bool,
@@ -75,39 +75,39 @@ pub(crate) struct FlowControl {
 
 impl FlowControl {
     /// Whether a connection may copy more bytes in this event-loop turn.
-    pub(crate) const fn has_copy_budget(state: &Connection) -> bool {
-        state.copied_this_turn < CHUNK_BYTES
+    pub(crate) const fn may_copy_more_bytes(state: &Connection) -> bool {
+        state.bytes_copied_this_turn < CHUNK_BYTES
     }
 
-    pub(crate) fn record_copied(&mut self, state: &mut Connection, bytes: usize) {
-        if state.copied_this_turn == 0 {
-            self.copying_connections.push(state.id);
+    pub(crate) fn record_copied_bytes(&mut self, state: &mut Connection, bytes: usize) {
+        if state.bytes_copied_this_turn == 0 {
+            self.connections_to_resume_copy.push(state.id);
         }
-        state.copied_this_turn += bytes.max(1);
+        state.bytes_copied_this_turn += bytes.max(1);
     }
 }
 
 impl Context {
-    pub(crate) fn new(settings: Settings, view: TopologyView) -> Self {
+    pub(crate) fn new(settings: Settings, topology: TopologyView) -> Self {
         let budget = MemoryBudget::new(settings.memory_max);
         Self {
             listeners: Listeners::new(&settings),
-            is_single_group: view.is_single_group(),
-            view,
-            outages: Outages::default(),
+            is_single_group: topology.is_single_group(),
+            topology,
+            group_outages: Outages::default(),
             rules: Rules::NEWEST,
-            stored: ClusterSettings::default(),
+            cluster_settings: ClusterSettings::default(),
             script_events: Vec::new(),
             now: Time(0),
             random: fastrand::Rng::with_seed(settings.seed),
             connections: Connections::default(),
             calls: EmbeddedClient::new(&settings, &budget),
-            stats: Stats::new(settings.core, settings.smp),
+            stats: Stats::new(settings.core, settings.core_count),
             outbox: Outbox::default(),
-            postponed: PostponedClients::default(),
+            postponed_clients: PostponedClients::default(),
             flow_control: FlowControl::default(),
             budget,
-            health: Availability::default(),
+            health: NodeAvailability::default(),
             clients_checked_at: Time(0),
             is_stopping: false,
             settings,
@@ -121,32 +121,33 @@ impl Context {
 
     /// The bytes of state that the node may hold.
     pub(crate) fn memory_max(&self) -> u64 {
-        maxmemory(&self.stored)
+        maxmemory(&self.cluster_settings)
             .map_or(self.settings.memory_max, |it| it.min(self.settings.memory_max))
     }
 
     /// Whether the cluster has switched on a setting that is off by default.
     pub(crate) fn is_setting_enabled(&self, setting: &str) -> bool {
-        self.stored.get(setting) == Some("yes")
+        self.cluster_settings.get(setting) == Some("yes")
     }
 
     /// The ID of a new client. The IDs of other nodes' clients differ in their high bits, and all fit a double.
     pub(crate) fn next_client_id(&mut self) -> u64 {
         const NODE_ID_MODULUS: u64 = 1 << 13;
-        let (core, smp) = (u64::from(self.settings.core), u64::from(self.settings.smp));
+        let (core, smp) = (u64::from(self.settings.core), u64::from(self.settings.core_count));
         let local = self.connections.total_accepted * smp + core + 1;
         self.connections.total_accepted += 1;
-        ((self.view.node.0.wrapping_sub(1) % NODE_ID_MODULUS) << LOCAL_ID_BITS) + local
+        ((self.topology.node.0.wrapping_sub(1) % NODE_ID_MODULUS) << PER_NODE_CLIENT_ID_BITS)
+            + local
     }
 
     /// The core that has the client with this ID, if this node does.
     pub(crate) fn core_of_client(&self, id: u64) -> u16 {
-        let local = id.wrapping_sub(1) % (1 << LOCAL_ID_BITS);
-        u16::try_from(local % u64::from(self.settings.smp)).expect("below smp")
+        let local = id.wrapping_sub(1) % (1 << PER_NODE_CLIENT_ID_BITS);
+        u16::try_from(local % u64::from(self.settings.core_count)).expect("below smp")
     }
 
     pub(crate) const fn wall_time(&self) -> WallTime {
-        WallTime(self.settings.wall_offset + self.now.0)
+        WallTime(self.settings.wall_clock_offset_us + self.now.0)
     }
 
     /// Returns the Unix time as seconds and microseconds.
@@ -158,7 +159,7 @@ impl Context {
     /// Whether the node is shutting down and refuses new commands in this `mode`, because it cannot redirect them.
     #[inline]
     pub(crate) fn is_draining(&self, mode: RedisMode) -> bool {
-        self.is_stopping && (mode.proxies() || self.view.map.nodes.len() == 1)
+        self.is_stopping && (mode.proxies() || self.topology.map.nodes.len() == 1)
     }
 
     /// Rejects a command without executing it. Rejecting `EXEC` also discards the transaction.
@@ -191,10 +192,10 @@ impl Context {
 
     #[inline]
     pub(crate) fn slot_seems_down(&self, slot: Slot) -> bool {
-        self.outages.is_slot_down(&self.view, slot)
+        self.group_outages.is_slot_down(&self.topology, slot)
     }
 
-    /// The slot for a call without keys: one that is led here, if there is any, and whose group does not seem down.
+    /// Picks a slot to route a keyless command to, preferring one that this node leads and whose group seems up.
     pub(crate) fn keyless_call_slot(&self, mode: RedisMode) -> Slot {
         let steps = self.new_steps(mode, 0);
         let first = steps.first_served_slot(0).unwrap_or_default();
@@ -207,21 +208,21 @@ impl Context {
     }
 
     /// An empty list of steps, for a multi-step command to fill.
-    pub(crate) fn new_steps(&self, redis_mode: RedisMode, database: u8) -> Steps<'_> {
+    pub(crate) fn new_steps(&self, listener_mode: RedisMode, database: u8) -> Steps<'_> {
         Steps {
-            view: &self.view,
-            outages: &self.outages,
+            topology: &self.topology,
+            group_outages: &self.group_outages,
             now: self.now,
             wall_time: self.wall_time(),
-            redis_mode,
+            listener_mode,
             database,
-            free_budget: self.budget.available_bytes(),
-            bulk_len_max: self.stats.parameters.get_usize(Parameter::ArgumentBytesMax),
-            has_later_command: false,
+            free_memory_bytes: self.budget.available_bytes(),
+            bulk_len_max: self.stats.node_parameters.get_usize(Parameter::ArgumentBytesMax),
+            has_next_command_started: false,
             is_exclusive: false,
             rules: self.rules,
             call_bytes_max: self.calls.client.call_max(),
-            in_flight: 0,
+            in_flight_count: 0,
             script_events: Vec::new(),
             requests: Vec::new(),
         }
@@ -229,7 +230,7 @@ impl Context {
 
     pub(crate) fn other_cores(&self) -> impl Iterator<Item = u16> + use<> {
         let own = self.settings.core;
-        (0..self.settings.smp).filter(move |&core| core != own)
+        (0..self.settings.core_count).filter(move |&core| core != own)
     }
 
     pub(crate) fn send_to(&mut self, core: u16, content: MessageBody) {

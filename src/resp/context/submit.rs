@@ -15,29 +15,29 @@ use sunstar_commands::{Command, Id};
 use super::state::Context;
 use crate::connection::{Connection, Pending, ReplyShape};
 use crate::node::{Parameter, ParameterChange};
-use crate::plan::{Access, AccessMode, Plan, ScriptSource, WatchedKey};
+use crate::plan::{AccessMode, Plan, ScriptSource, SlotAccess, WatchedKey};
 use crate::protocol::{Args, NOT_AN_INTEGER, Rope, Verdict};
 
-/// A byte that occurs only in the `WATCH` version of a missing key, for which its group stores a placeholder.
+/// Marks a `WATCH` version token as that of a missing key, for which the group stores a placeholder record.
 const MISSING_KEY_MARK: u8 = b'.';
 
 /// A placeholder connection ID that no client ever has.
 const NO_CONNECTION: ConnectionId = ConnectionId(u64::MAX);
 
 impl Context {
-    /// Changes a node-local setting. Groups cannot see such settings, so a lowered `proto-max-bulk-len` goes with each
-    /// call.
+    /// Changes a node-local setting. The Raft groups that execute commands cannot see this node's settings, so a
+    /// lowered `proto-max-bulk-len` is sent along with each command.
     pub(crate) fn change_parameter(&mut self, change: ParameterChange) {
-        self.stats.parameters.apply_change(change);
-        let bytes_max = self.stats.parameters.get_usize(Parameter::ArgumentBytesMax);
+        self.stats.node_parameters.apply_change(change);
+        let bytes_max = self.stats.node_parameters.get_usize(Parameter::ArgumentBytesMax);
         self.calls.client.limit_strings(bytes_max);
     }
 
     /// Submits a single-slot command. Returns its ticket and the shape of its reply, or the error to reply with.
-    pub(crate) fn submit_keyed(
+    pub(crate) fn submit_single_slot(
         &mut self,
         command: &Command,
-        access: Access,
+        access: SlotAccess,
         scope: Scope,
         key: &[u8],
         slot: Slot,
@@ -45,18 +45,19 @@ impl Context {
     ) -> Result<(usize, ReplyShape), String> {
         let has_plain_key = (1..=KEY_MAX).contains(&key.len());
         let needs_call = args.is_long_command()
-            || access.mode == AccessMode::LoggedRead
+            || access.mode == AccessMode::ReadViaLog
             || self.calls.client.limits_strings() && command.id == Id::APPEND;
         let may_be_native = scope.database == 0 && has_plain_key && !needs_call;
-        let native = if may_be_native { native_command(command.id, key, args)? } else { None };
+        let native =
+            if may_be_native { to_native_protocol_command(command.id, key, args)? } else { None };
         let (ticket, shape) = if let Some((native, shape)) = native {
             (self.submit(native, None, slot), shape)
         } else {
-            let mut head = std::mem::take(&mut self.calls.buffer);
-            write_call_prefix(scope, command, &mut head);
+            let mut head = std::mem::take(&mut self.calls.head_buffer);
+            write_scope_and_name(scope, command, &mut head);
             let (key, reads) = (has_plain_key.then_some(key), access.mode == AccessMode::Read);
             let ticket = self.submit_arguments(slot, key, &head, args.skip(1), reads);
-            self.calls.buffer = head;
+            self.calls.head_buffer = head;
             (ticket, ReplyShape::Raw)
         };
         Ok((ticket.map_err(|error| format!("ERR {error}"))?, shape))
@@ -111,32 +112,32 @@ impl Context {
         slot: Slot,
         mode: AccessMode,
     ) -> Option<String> {
-        if state.mode().proxies() || state.modes.read_only && mode == AccessMode::Read {
+        if state.mode().proxies() || state.client_modes.read_only && mode == AccessMode::Read {
             return None;
         }
-        if let Some(cached) = state.input.moved_errors.get(&slot) {
+        if let Some(cached) = state.input.moved_error_by_slot.get(&slot) {
             return Some(cached.clone());
         }
-        let (host, port) = self.view.redirect_address(slot, state.client.listener.index)?;
+        let (host, port) = self.topology.redirect_address(slot, state.client.listener.index)?;
         let cached = format!("MOVED {slot} {host}:{port}");
-        state.input.moved_errors.insert(slot, cached.clone());
+        state.input.moved_error_by_slot.insert(slot, cached.clone());
         Some(cached)
     }
 
-    /// Submits a request made of the encoded prefix in `calls.buffer`, followed by `args`.
+    /// Submits a request made of the encoded prefix in `calls.head_buffer`, followed by `args`.
     pub(crate) fn submit_buffered_call(
         &mut self,
         slot: Slot,
         args: Args<'_>,
         mode: AccessMode,
     ) -> Result<usize, CommandError> {
-        let head = std::mem::take(&mut self.calls.buffer);
+        let head = std::mem::take(&mut self.calls.head_buffer);
         let ticket = self.submit_arguments(slot, None, &head, args, mode == AccessMode::Read);
-        self.calls.buffer = head;
+        self.calls.head_buffer = head;
         ticket
     }
 
-    /// Gives the client core the source of a script that this ticket's call names by hash, in case the group lacks it.
+    /// Attaches a script's source to the request `ticket`, which has only its SHA-1, in case the group asks for it.
     pub(crate) fn attach_script_source(&mut self, ticket: usize, source: &ScriptSource) {
         self.calls.client.lend_source(ticket as u64, &source.name, &source.text);
     }
@@ -159,7 +160,7 @@ impl Context {
         let pending = state.begin_call(command, plan.access, shape, self.now);
         self.put_in_flight(ticket, pending);
         if plan.is_exclusive {
-            state.make_exclusive();
+            state.make_batch_exclusive();
         }
         Verdict::InFlight
     }
@@ -219,23 +220,23 @@ impl Context {
     /// Sends a write and ignores its outcome.
     pub(crate) fn fire_and_forget(&mut self, slot: Slot, call: &[u8]) {
         let ticket = self.submit_short_call(slot, call, false);
-        // End the ordered chain of requests, so that a client's next command does not depend on this unrelated write.
+        // A group skips chained requests after one that it cannot run, so unlink this write from the next command.
         self.calls.client.break_chain();
         let Ok(ticket) = ticket else { return };
-        self.put_in_flight(ticket, self.background_pending(AccessMode::Write.on_slot(slot)));
+        self.put_in_flight(ticket, self.pending_without_client(AccessMode::Write.on_slot(slot)));
     }
 
     /// The [`Pending`] of a call that no client waits for.
-    pub(crate) fn background_pending(&self, access: Access) -> Pending {
+    pub(crate) fn pending_without_client(&self, access: SlotAccess) -> Pending {
         Pending {
             connection: NO_CONNECTION,
-            index: 0,
+            reply_position: 0,
             no_reply: true,
-            shape: ReplyShape::Ok,
+            reply_shape: ReplyShape::Ok,
             command: Id::UNWATCH.command(),
             access,
             database: 0,
-            batch_offset: 0,
+            command_input_offset: 0,
             start: self.now,
         }
     }
@@ -248,7 +249,7 @@ pub(crate) fn build_call(head: Vec<u8>, args: Args<'_>) -> Rope {
 }
 
 /// Overwrites `call` with the start of an encoded command: its `Scope` (such as the database) and upper-case name.
-pub(crate) fn write_call_prefix(scope: Scope, command: &Command, call: &mut Vec<u8>) {
+pub(crate) fn write_scope_and_name(scope: Scope, command: &Command, call: &mut Vec<u8>) {
     call.clear();
     scope.write(call);
     // For a subcommand, write only its parent command's name, because its own name is among the arguments.
@@ -259,28 +260,25 @@ pub(crate) fn write_call_prefix(scope: Scope, command: &Command, call: &mut Vec<
 }
 
 /// Returns a command's equivalent native operation, if any, and its reply shape. It is shorter than a generic call.
-fn native_command<'a>(
+fn to_native_protocol_command<'a>(
     id: Id,
     key: &'a [u8],
     args: Args<'a>,
 ) -> Result<Option<(client::Command<'a>, ReplyShape)>, &'static str> {
+    use client::Command::{Append, Delete, Get, Increment, Put};
     Ok(Some(match id {
-        Id::GET => (client::Command::Get { key }, ReplyShape::Value),
-        Id::SET if args.len() == 3 => {
-            (client::Command::Put { key, value: args.at(2) }, ReplyShape::Ok)
-        }
-        Id::APPEND => (client::Command::Append { key, value: args.at(2) }, ReplyShape::Number),
-        Id::INCR => (client::Command::Increment { key, delta: 1 }, ReplyShape::Number),
-        Id::DECR => (client::Command::Increment { key, delta: -1 }, ReplyShape::Number),
+        Id::GET => (Get { key }, ReplyShape::ValueOrNull),
+        Id::SET if args.len() == 3 => (Put { key, value: args.at(2) }, ReplyShape::Ok),
+        Id::APPEND => (Append { key, value: args.at(2) }, ReplyShape::Number),
+        Id::INCR => (Increment { key, delta: 1 }, ReplyShape::Number),
+        Id::DECR => (Increment { key, delta: -1 }, ReplyShape::Number),
         Id::INCRBY | Id::DECRBY => {
             let sign = if id == Id::INCRBY { 1 } else { -1 };
             let by = integer(args.at(2)).ok_or(NOT_AN_INTEGER)?;
             let delta = by.checked_mul(sign).ok_or("ERR decrement would overflow")?;
-            (client::Command::Increment { key, delta }, ReplyShape::Number)
+            (Increment { key, delta }, ReplyShape::Number)
         }
-        Id::DEL | Id::UNLINK if args.len() == 2 => {
-            (client::Command::Delete { key }, ReplyShape::Number)
-        }
+        Id::DEL | Id::UNLINK if args.len() == 2 => (Delete { key }, ReplyShape::Number),
         _ => return Ok(None),
     }))
 }

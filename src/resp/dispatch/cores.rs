@@ -10,7 +10,7 @@ use crate::gateway::Gateway;
 use crate::node::NodeStats;
 use crate::node_wide::Broadcast;
 use crate::stats::{BlockingCounts, StatsReport};
-use crate::tracking::target_gone;
+use crate::tracking::mark_redirect_broken;
 
 impl Gateway {
     /// Handles the answer to [`Output::EditUsers`](crate::Output::EditUsers).
@@ -19,55 +19,59 @@ impl Gateway {
         self.handle_response(ticket, CoreReply::UsersEdited(answer));
     }
 
-    /// Handles the result of an [`Output::ExportRdb`](crate::Output::ExportRdb). An error says why nothing of the file was sent.
-    pub fn on_export(&mut self, ticket: u64, result: Result<(), String>, now: Time) {
+    /// Handles the result of an [`Output::ExportRdb`](crate::Output::ExportRdb). An error says why no byte was sent.
+    pub fn on_rdb_exported(&mut self, ticket: u64, result: Result<(), String>, now: Time) {
         self.cx.advance_time(now);
         self.handle_response(ticket, CoreReply::RdbExported(result));
     }
 
-    /// Answers another core's request, or broadcasts one of this core's. It runs between commands, so that the
-    /// requesting connection is back in the table and is included. `stats` returns this core's statistics.
+    /// Answers another core's query, or sends one of this core's to all cores. This runs between commands, because a
+    /// connection is missing from the connection table while its command runs. `stats` returns this core's statistics.
     #[cold]
     pub(super) fn process_core_request(&mut self, stats: &dyn Fn() -> NodeStats) {
-        if let Some((from, ticket, query)) = self.broadcasts.incoming_requests.pop_front() {
+        if let Some((from, request_id, query)) = self.broadcasts.incoming_requests.pop_front() {
             let response = self.run_core_query(&query, stats);
-            self.cx.send_to(from, MessageBody::Response { ticket, response });
-        } else if let Some((ticket, query)) = self.broadcasts.send_next(&mut self.cx) {
+            self.cx.send_to(from, MessageBody::Response { request_id, response });
+        } else if let Some((request_id, query)) = self.broadcasts.send_next(&mut self.cx) {
             let own = self.run_core_query(&query, stats);
-            self.handle_response(ticket, own);
+            self.handle_response(request_id, own);
         }
     }
 
     /// Handles a message from the gateway of the core `from`.
     pub fn on_message(&mut self, from: u16, Message(content): Message, now: Time) {
+        use MessageBody::{HasMonitorClients, InvalidationBarrier, Response};
         self.cx.advance_time(now);
         match content {
-            MessageBody::Request { ticket, request } => {
-                self.broadcasts.incoming_requests.push_back((from, ticket, request));
+            MessageBody::Request { request_id, request } => {
+                self.broadcasts.incoming_requests.push_back((from, request_id, request));
             }
-            MessageBody::Response { ticket, response } => self.handle_response(ticket, response),
-            MessageBody::HasMonitors(listens) => self.monitors.set_core_monitoring(from, listens),
+            Response { request_id, response } => self.handle_response(request_id, response),
+            HasMonitorClients(listens) => self.monitors.set_core_monitoring(from, listens),
             MessageBody::MonitorLines(lines) => self.monitors.deliver_lines(&mut self.cx, &lines),
             MessageBody::HasTrackingClients(tracks) => {
                 self.tracker.set_core_tracking(&mut self.cx, from, tracks);
             }
             MessageBody::ChangedKeys(changes) => self.tracker.receive_changes(changes),
-            MessageBody::TrackingBarrier(id) => {
-                self.cx.send_to(from, MessageBody::TrackingBarrierAck(id));
+            InvalidationBarrier(id) => {
+                self.cx.send_to(from, MessageBody::InvalidationBarrierAck(id));
             }
-            MessageBody::TrackingBarrierAck(id) => self.tracking_barriers.mark_caught_up(id),
+            MessageBody::InvalidationBarrierAck(id) => {
+                self.invalidation_barriers.mark_caught_up(id);
+            }
             MessageBody::Invalidations { source, target, stale_keys } => {
                 self.tracker.deliver_redirected(&mut self.cx, from, source, target, &stale_keys);
             }
-            MessageBody::RedirectBroken { source, target } => {
-                target_gone(&mut self.cx, source, target);
+            MessageBody::TrackingRedirectBroken { source: tracking_connection, target } => {
+                mark_redirect_broken(&mut self.cx, tracking_connection, target);
             }
         }
     }
 
     /// Records one core's response to a broadcast, and answers the command once all cores have responded.
     fn handle_response(&mut self, ticket: u64, part: CoreReply) {
-        let Some(broadcast) = self.broadcasts.add_reply(ticket, part, self.cx.settings.smp) else {
+        let Some(broadcast) = self.broadcasts.add_reply(ticket, part, self.cx.settings.core_count)
+        else {
             return;
         };
         let Broadcast { reply, request, next, mut replies, merged, reply_fn } = broadcast;
@@ -82,26 +86,22 @@ impl Gateway {
     }
 
     fn run_core_query(&mut self, query: &CoreQuery, stats: &dyn Fn() -> NodeStats) -> CoreReply {
+        use CoreQuery::{ResetLatencies, SlowCommands, Stats};
         let cx = &mut self.cx;
         match query {
             CoreQuery::ListClients(_) | CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
-                return CoreReply::Clients(handle_client_request(self, query));
+                return CoreReply::MatchedClients(handle_client_request(self, query));
             }
-            CoreQuery::Stats => {
-                return CoreReply::StatsReport(Box::new(self.stats_report(&stats())));
-            }
-            CoreQuery::SlowCommands => {
-                return CoreReply::SlowCommands(cx.stats.slow_log.commands.clone());
-            }
+            Stats => return CoreReply::StatsReport(Box::new(self.stats_report(&stats()))),
+            SlowCommands => return CoreReply::SlowCommands(cx.stats.slow_log.commands.clone()),
             CoreQuery::Latencies => return CoreReply::Latencies(cx.stats.latencies.clone()),
-            CoreQuery::ResetLatencies(events) => {
-                return CoreReply::Latencies(cx.stats.latencies.reset(events));
-            }
+            ResetLatencies(names) => return CoreReply::Latencies(cx.stats.latencies.reset(names)),
             CoreQuery::AclLog => return CoreReply::AclLog(self.acl.acl_log_entries(cx)),
             CoreQuery::EnableTracking(core, options) => {
                 self.tracker.set_core_tracking(cx, *core, true);
                 let target = options.as_ref().and_then(|options| options.redirect);
-                let is_found = target.is_some_and(|id| self.tracker.find_target(cx, id));
+                let is_found =
+                    target.is_some_and(|id| self.tracker.register_redirect_target(cx, id));
                 return CoreReply::HasRedirectTarget(is_found);
             }
             CoreQuery::PauseClients(pause) => cx.set_pause(*pause),
@@ -113,7 +113,7 @@ impl Gateway {
             }
             CoreQuery::ResetStatistics => cx.stats.statistics.reset(&stats()),
             CoreQuery::ResetSlowLog => cx.stats.slow_log.commands.clear(),
-            CoreQuery::ResetAclLog => self.acl.acl.borrow_mut().log.clear(),
+            CoreQuery::ResetAclLog => self.acl.acl.borrow_mut().denial_log.clear(),
             CoreQuery::FlushScripts => self.scripts.cache.clear(),
             CoreQuery::PurgeMemory => cx.outbox.emit(Output::PurgeMemory),
             CoreQuery::EditUsers(_) | CoreQuery::ExportRdb(_) => unreachable!("no core is asked"),
@@ -130,11 +130,11 @@ impl Gateway {
         statistics.evicted_keys = stats.evicted_keys.saturating_sub(statistics.evicted_keys);
         let mut blocking_counts = BlockingCounts::default();
         for client in clients().filter(|client| !client.is_closed) {
-            let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.watchers);
+            let watchers = client.blocking.cross_group.iter().flat_map(|it| &it.key_watchers);
             let calls = watchers.filter(|it| !it.key_positions.is_empty()).map(|it| &it.command);
             for call in calls.chain(client.blocking.single_group.iter().map(|it| &it.wait.command))
             {
-                blocking_counts.add_call_keys(client.modes.database, call);
+                blocking_counts.add_blocking_command_keys(client.client_modes.database, call);
             }
         }
         StatsReport {
@@ -152,9 +152,9 @@ impl Gateway {
             watch_counts: (watched().count(), watched().sum()),
             tracking: self.tracker.counts(&self.cx),
             pubsub: self.pubsub.counts(),
-            scripts: [0; 3],
+            script_and_function_counts: [0; 3],
             acl_denials: [DenialReason::Command, DenialReason::Key, DenialReason::Channel]
-                .map(|reason| self.acl.acl().log.denial_count(reason)),
+                .map(|reason| self.acl.acl().denial_log.denial_count(reason)),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Turns the client core's outcomes into replies, and sends them to clients.
+//! Converts the results that the groups return into RESP replies, and sends them to Redis clients.
 
 use sunstar_base::ConnectionId;
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_client::{Applied, Outcome, Rejection};
 
 use crate::connection::{
-    CHUNK_BYTES, ClientPhase, Connection, ExecutionInfo, LongReply, Pending, ReplyShape,
+    CHUNK_BYTES, ClientPhase, CommandTrackingInfo, Connection, LongReply, Pending, ReplyShape,
     UNREAD_MAX, WaitOutcome,
 };
 use crate::context::{DropReason, FlowControl, Output};
@@ -14,25 +14,25 @@ use crate::plan::AccessMode;
 use crate::protocol::{CallResult, Refusal, SharedBytes, reply_or_failure, split_exec_reply};
 use crate::routing::handle_watcher_outcome;
 use crate::stats::Timing;
-use crate::tracking::{record_executed, record_write};
+use crate::tracking::{record_command_executed, record_write};
 
 /// The maximum bytes handed to a socket at once. Larger output is sent in chunks.
 const SEND_BYTES_MAX: usize = 2 << 20;
 
-/// The size in bytes at which a lock-ordered pipeline's buffered replies are sent without waiting for the rest.
+/// A cross-group pipeline's replies are buffered to be sent together, but are flushed once they reach this many bytes.
 const FLUSH_THRESHOLD: usize = 16 << 10;
 
 const SPARE_BUFFERS_MAX: usize = 256;
 
 /// The largest capacity of a reply buffer that is kept for reuse. Larger replies cost more to copy than to allocate.
-const SPARE_CAPACITY_MAX: usize = 4 << 10;
+const SPARE_BUFFER_BYTES_MAX: usize = 4 << 10;
 
 impl Gateway {
     /// Takes back the buffer of an [`Output::Send`], to be used for later replies. Optional: it saves one
     /// allocation per send.
     pub fn recycle_buffer(&mut self, mut bytes: Vec<u8>) {
         let needs_spares = self.cx.outbox.spare_buffers.len() < SPARE_BUFFERS_MAX;
-        if needs_spares && bytes.capacity() <= SPARE_CAPACITY_MAX {
+        if needs_spares && bytes.capacity() <= SPARE_BUFFER_BYTES_MAX {
             bytes.clear();
             self.cx.outbox.spare_buffers.push(bytes);
         }
@@ -40,6 +40,7 @@ impl Gateway {
 
     /// Turns every outcome that has arrived into its reply.
     pub(super) fn process_completions(&mut self) {
+        use ReplyShape::{JobStep, ToPipelineSequencer};
         let end = self.cx.wall_time();
         // Consecutive completions usually belong to one connection, so cache its lookup.
         let mut current: Option<&mut Connection> = None;
@@ -48,8 +49,9 @@ impl Gateway {
             let mut pending = self.cx.calls.pending[ticket].take().expect("an outcome comes once");
             self.cx.calls.free_tickets.push(ticket);
             self.cx.calls.long_calls.release_memory(ticket);
-            self.cx.outages.record(&self.cx.view, pending.access.call_slot, &completion.outcome);
-            if pending.shape == ReplyShape::Watcher {
+            let slot = pending.access.destination_slot;
+            self.cx.group_outages.record(&self.cx.topology, slot, &completion.outcome);
+            if pending.reply_shape == ReplyShape::ToKeyWatcher {
                 let outcome = reply_or_failure(&completion.outcome).map(<[u8]>::to_vec);
                 current = None;
                 handle_watcher_outcome(&mut self.cx, pending.connection, ticket, outcome);
@@ -59,7 +61,7 @@ impl Gateway {
                 current = None;
                 self.cx.connections.record_failure(&pending, &completion.outcome, self.cx.now);
             }
-            if let ReplyShape::ToSequencer(call) = pending.shape {
+            if let ToPipelineSequencer(call) = pending.reply_shape {
                 current = None;
                 let (connections, outcome) = (&mut self.cx.connections, &completion.outcome);
                 let sequencer = &mut self.router.sequencer;
@@ -74,35 +76,34 @@ impl Gateway {
                     record_write(state, &pending, &completion.outcome);
                 }
             }
-            let executed = self.tracker.execution_info(&pending, &completion.outcome);
+            let executed = self.tracker.tracking_info_from_outcome(&pending, &completion.outcome);
             if let Outcome::Applied(applied) = completion.outcome {
-                self.cx.stats.statistics.record_lookups(pending.shape, &applied);
+                self.cx.stats.statistics.record_lookups(pending.reply_shape, &applied);
                 if applied.value.len() > CLIENT_FRAME_BODY_MAX {
                     current = None;
                     if let Some(state) = self.cx.connections.get_mut(pending.connection) {
-                        state.batch.try_requeue(&pending, &completion);
+                        state.batch.requeue_if_retryable(&pending, &completion);
                     }
                     let number = applied.number;
                     self.complete_long_reply(ticket, pending, number, executed);
                     continue;
                 }
             }
-            // A read needs no memory in its group, so `MemoryFull` here means that the gateway's budget is exhausted.
+            // A group never rejects a read for memory, so `MemoryFull` means that this gateway has no room for the reply.
             if completion.outcome == Outcome::Rejected(Rejection::MemoryFull)
                 && pending.access.mode == AccessMode::Read
                 && !pending.is_blocking()
             {
                 current = None;
-                self.dispatch_reply(pending, Err(Refusal::OverBudget.into()));
+                self.dispatch_reply(pending, Err(Refusal::OverMemoryBudget.into()));
                 continue;
             }
             self.router.maybe_end_script(&mut pending, &mut completion.outcome);
-            if matches!(pending.shape, ReplyShape::JobStep { .. } | ReplyShape::ToSequencer(_)) {
-                let outcome = reply_or_failure(&completion.outcome);
-                let outcome =
-                    outcome.map(|it| SharedBytes::with_budget(it.to_vec(), &self.cx.budget));
+            if matches!(pending.reply_shape, JobStep { .. } | ToPipelineSequencer(_)) {
+                let outcome = reply_or_failure(&completion.outcome)
+                    .map(|it| SharedBytes::charged_to_budget(it.to_vec(), &self.cx.budget));
                 current = None;
-                record_executed(&mut self.cx, pending.connection, executed);
+                record_command_executed(&mut self.cx, pending.connection, executed);
                 self.dispatch_reply(pending, outcome);
                 continue;
             }
@@ -117,28 +118,34 @@ impl Gateway {
                 self.cx.outbox.answered_connections.push(pending.connection);
             }
             let Some(state) = &mut current else { continue };
-            if state.batch.try_requeue(&pending, &completion) {
+            if state.batch.requeue_if_retryable(&pending, &completion) {
                 continue;
             }
             if let (Some(tracking), Some(executed)) = (&mut state.tracking, executed) {
-                tracking.record_executed(executed);
+                tracking.record_command_executed(executed);
             }
             if state.replies.out.capacity() == 0 {
                 state.replies.out = self.cx.outbox.spare_buffers.pop().unwrap_or_default();
             }
-            if pending.shape == ReplyShape::PartialExec {
+            let Pending { reply_position, no_reply, .. } = pending;
+            if pending.reply_shape == ReplyShape::PartOfExecReplies {
                 let replies = reply_or_failure(&completion.outcome)
                     .map(|it| split_exec_reply(&it.to_vec().into()));
                 let reply = state.store_exec_replies(replies);
-                state.complete_with(pending.index, pending.no_reply, Some(reply));
+                state.complete_with(reply_position, no_reply, Some(reply));
             } else {
-                state.complete(pending.index, pending.no_reply, |writer| {
-                    pending.write_reply(&completion.outcome, writer);
+                state.complete(reply_position, no_reply, |it| {
+                    pending.write_reply(&completion.outcome, it);
                 });
             }
             let timing = Timing { end, elapsed: self.cx.now.since(pending.start) };
-            self.cx.stats.record_completed(state, pending.index, pending.command, timing);
+            self.cx.stats.record_completed(state, reply_position, pending.command, timing);
         }
+        self.resume_answered_connections();
+    }
+
+    #[inline]
+    fn resume_answered_connections(&mut self) {
         while let Some(connection) = self.cx.outbox.answered_connections.pop() {
             self.cx.resume_connection(connection);
         }
@@ -151,17 +158,17 @@ impl Gateway {
         ticket: usize,
         pending: Pending,
         number: i64,
-        executed: Option<ExecutionInfo>,
+        executed: Option<CommandTrackingInfo>,
     ) {
         let (buffer, range) = self.cx.calls.client.take_long_value().expect("no frame holds it");
-        // The command has run, so only a read may still fail for lack of memory: a write must get its reply.
-        let is_read = matches!(pending.access.mode, AccessMode::Read | AccessMode::LoggedRead);
+        // If the reply exceeds the memory budget, only a read may fail. A write has taken effect, so it needs its reply.
+        let is_read = matches!(pending.access.mode, AccessMode::Read | AccessMode::ReadViaLog);
         let fetching = self.cx.calls.client.fetching();
         self.cx.calls.long_reply_memory = self.cx.budget.charge(fetching);
         let reply = if is_read && !self.cx.budget.can_fit(buffer.len()) {
-            Err(Refusal::OverBudget.into())
+            Err(Refusal::OverMemoryBudget.into())
         } else {
-            Ok(SharedBytes::with_budget(buffer, &self.cx.budget).slice(range))
+            Ok(SharedBytes::charged_to_budget(buffer, &self.cx.budget).slice(range))
         };
         if pending.is_blocking() {
             let (reply, is_stored_in_group) =
@@ -169,29 +176,27 @@ impl Gateway {
             let outcome = WaitOutcome::Replied { reply, is_stored_in_group };
             return self.advance_blocked_command(ticket, pending, outcome);
         }
-        record_executed(&mut self.cx, pending.connection, executed);
+        record_command_executed(&mut self.cx, pending.connection, executed);
         self.dispatch_reply(pending, reply);
     }
 
-    /// Advances the pipelines that are ordered by key locks, and delivers the replies that become ready.
-    pub(super) fn advance_sequencer(&mut self) {
-        let replies = self.router.sequencer.advance(&mut self.cx, &self.router.coordination);
+    /// Advances the cross-group pipelines, which lock their keys to run in order, and delivers any finished replies.
+    pub(super) fn advance_locked_batches(&mut self) {
+        let replies = self.router.sequencer.advance(&mut self.cx, &self.router.txn_context);
         for (pending, reply) in replies {
             self.dispatch_reply(pending, reply);
         }
         self.cx.outbox.answered_connections.dedup();
-        while let Some(connection) = self.cx.outbox.answered_connections.pop() {
-            self.cx.resume_connection(connection);
-        }
+        self.resume_answered_connections();
     }
 
-    /// Passes an owned reply to its receiver: a client, a multi-request job, or the pipeline `Sequencer`.
+    /// Passes an owned reply to its receiver: a client, a multi-request job, or the `PipelineSequencer`.
     fn dispatch_reply(&mut self, pending: Pending, reply: CallResult) {
-        match pending.shape {
-            ReplyShape::JobStep { job_id, step } => {
-                return self.router.handle_step(&mut self.cx, job_id, step, reply, pending);
+        match pending.reply_shape {
+            ReplyShape::JobStep { job_id, step_id } => {
+                return self.router.handle_step(&mut self.cx, job_id, step_id, reply, pending);
             }
-            ReplyShape::ToSequencer(call) => {
+            ReplyShape::ToPipelineSequencer(call) => {
                 let (sequencer, clients) = (&mut self.router.sequencer, &mut self.cx.connections);
                 let lookups = sequencer.handle_read_reply(clients, pending.connection, call, reply);
                 return self.cx.stats.statistics.add_lookups(lookups);
@@ -200,25 +205,26 @@ impl Gateway {
         }
         let timing = Timing { end: self.cx.wall_time(), elapsed: self.cx.now.since(pending.start) };
         let Some(state) = self.cx.connections.get_mut(pending.connection) else { return };
-        let Pending { index, no_reply, .. } = pending;
-        match (pending.shape, reply) {
-            (ReplyShape::Value, Ok(value)) => {
-                state.complete_long(index, no_reply, LongReply::bulk(value));
+        let Pending { reply_position, no_reply, .. } = pending;
+        match (pending.reply_shape, reply) {
+            (ReplyShape::ValueOrNull, Ok(value)) => {
+                state.complete_with_long_reply(reply_position, no_reply, LongReply::bulk(value));
             }
             (shape, outcome) => {
                 let reply = state.outcome_to_reply(shape, outcome);
-                state.complete_with(index, no_reply, Some(reply));
+                state.complete_with(reply_position, no_reply, Some(reply));
             }
         }
-        self.cx.stats.record_completed(state, index, pending.command, timing);
+        self.cx.stats.record_completed(state, reply_position, pending.command, timing);
         self.cx.outbox.answered_connections.push(pending.connection);
     }
 
-    /// Handles the outcome of a step of a blocking command, or of pushing its elements back.
+    /// Handles a group's response to a blocking command, or to putting back elements popped for a departed client.
     fn advance_blocked_command(&mut self, ticket: usize, pending: Pending, progress: WaitOutcome) {
-        match self.pops.push_backs.remove(&ticket) {
-            Some(it) => self.pops.advance_push_back(&mut self.cx, ticket, it, progress),
-            None => self.pops.advance_blocked(&mut self.cx, &mut self.tracker, pending, progress),
+        let Self { pop_delivery: delivery, cx, tracker, .. } = self;
+        match delivery.push_backs_in_flight.remove(&ticket) {
+            Some(it) => delivery.advance_push_back(cx, ticket, it, progress),
+            None => delivery.advance_blocking_command(cx, tracker, pending, progress),
         }
     }
 
@@ -232,7 +238,7 @@ impl Gateway {
             self.tracker.redirect_invalidations(&mut self.cx, connection, target, unsent);
             return self.next_output(connection);
         }
-        // The reply to a write waits for its invalidations, because the client would look into its cache at once.
+        // Hold a write's reply until its invalidations are ready, or the client could read a stale cached value.
         if state.awaits_invalidations() {
             return None;
         }
@@ -247,7 +253,7 @@ impl Gateway {
         if state.is_closing && state.all_answered() && !state.is_closed {
             self.cx.outbox.emit(Output::Close { connection });
         }
-        let is_kept = state.batch.pacing.awaited_phase == Some(ClientPhase::Running)
+        let is_kept = state.batch.pacing.phase_while_awaited == Some(ClientPhase::Running)
             && state.replies.out.len() < FLUSH_THRESHOLD;
         if state.replies.out.is_empty() || is_kept {
             return None;
@@ -261,7 +267,7 @@ impl Gateway {
         Some(Output::Send { connection, bytes })
     }
 
-    /// Whether a connection's output is given to its socket in parts, and counts against the budget until then.
+    /// Whether a connection's replies go to its socket in chunks. The unsent rest counts against the memory budget.
     #[cold]
     fn needs_chunking(&self, connection: ConnectionId) -> bool {
         let state = self.cx.connections.get(connection).expect("the caller found it");
@@ -277,36 +283,36 @@ impl Gateway {
     fn next_chunk(&mut self, connection: ConnectionId) -> Option<Output> {
         let state = self.cx.connections.get_mut(connection)?;
         let mut bytes = std::mem::take(&mut state.replies.out);
-        // Only very large output and push messages can exceed the memory budget; backpressure bounds other replies.
+        // Check the memory budget only for very large output and push messages. Backpressure already limits the rest.
         let may_grow = bytes.len() > SEND_BYTES_MAX || state.receives_pushes();
         if may_grow && !self.cx.budget.can_fit(bytes.len()) {
-            return Some(Output::Disconnect { connection, reason: DropReason::OverBudget });
+            return Some(Output::Disconnect { connection, reason: DropReason::OverMemoryBudget });
         }
         bytes.shrink_to_fit();
-        state.replies.chunked_output.push_bytes(SharedBytes::with_budget(bytes, &self.cx.budget));
+        let bytes = SharedBytes::charged_to_budget(bytes, &self.cx.budget);
+        state.replies.chunked_output.push_bytes(bytes);
         if state.replies.unsent_bytes >= CHUNK_BYTES {
             self.cx.check_output_limit(connection);
             return None;
         }
-        if !FlowControl::has_copy_budget(state) {
+        if !FlowControl::may_copy_more_bytes(state) {
             return None;
         }
         let Ok((bytes, wants_receipt)) = state.replies.chunked_output.next_chunk() else {
             let reason = DropReason::Other("a long reply cannot be read");
             return Some(Output::Disconnect { connection, reason });
         };
-        self.cx.flow_control.record_copied(state, bytes.len());
+        self.cx.flow_control.record_copied_bytes(state, bytes.len());
         self.cx.stats.statistics.bytes_out += bytes.len() as u64;
         self.cx.stats.statistics.socket_writes += 1;
-        self.cx.outbox.to_flush.push(connection);
+        self.cx.outbox.connections_to_flush.push(connection);
         if state.replies.chunked_output.is_empty() && state.replies.unsent_bytes == 0 {
-            // The driver does not call `set_unsent_bytes` for a socket that accepts all bytes at once.
+            // Reset the soft limit's timer here: `set_unsent_bytes` is not called if the socket takes all at once.
             state.replies.over_soft_limit_since = None;
         }
-        Some(if wants_receipt {
-            Output::SendAndConfirm { connection, bytes }
-        } else {
-            Output::Send { connection, bytes }
-        })
+        if wants_receipt {
+            return Some(Output::SendAndReportWritten { connection, bytes });
+        }
+        Some(Output::Send { connection, bytes })
     }
 }

@@ -1,4 +1,4 @@
-//! The driver's interface to a gateway: events and queries.
+//! The methods by which the I/O loop passes events to a gateway and queries its state.
 
 use std::net::SocketAddr;
 
@@ -10,32 +10,32 @@ use sunstar_txn::Unfinished;
 use sunstar_wire::client::ReplyHead;
 use sunstar_wire::pubsub::{ToBroker, ToGateway};
 
-use crate::blocking::{release_wait_record, unblock_clients};
-use crate::commands::{announce_changes, serve_broker_batch};
+use crate::blocking::{release_stored_pop_reply, unblock_clients};
+use crate::commands::{announce_changes, answer_pubsub_broker_batch};
 use crate::connection::{CancelReason, Client, Connection};
-use crate::context::{DropReason, Loading, Output};
+use crate::context::{DropReason, LoadingProgress, Output};
 use crate::gateway::Gateway;
 use crate::node::{ChangeTime, NodeStats, Parameter, ParameterChange, RedisMode, TopologyView};
-use crate::plan::{CrossGroupPolicy, OrderScope};
+use crate::plan::{CrossGroupPolicy, PipelineOrderScope};
 use crate::planted::{PlantedBug, is_planted};
 use crate::routing::end_cross_group_wait;
 use crate::stats::{CrossGroupTotals, GatewayTotals};
 
 impl Gateway {
     /// Replaces the gateway's view of the cluster.
-    pub fn update_view(&mut self, view: TopologyView) {
-        self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.stats.state_bytes);
-        self.sentinel.update_view(&self.cx, &view);
-        let before = std::mem::replace(&mut self.cx.view, view).map;
-        if before.epoch != self.cx.view.map.epoch {
-            if before.nodes.iter().any(|node| self.cx.view.map.node(node.id) != Some(node)) {
+    pub fn update_topology(&mut self, view: TopologyView) {
+        self.cx.stats.peak_bytes = self.cx.stats.peak_bytes.max(view.stats.state_machine_bytes);
+        self.sentinel.update_topology(&self.cx, &view);
+        let before = std::mem::replace(&mut self.cx.topology, view).map;
+        if before.epoch != self.cx.topology.map.epoch {
+            if before.nodes.iter().any(|node| self.cx.topology.map.node(node.id) != Some(node)) {
                 self.cx.calls.client.refresh_map();
             }
-            self.cx.is_single_group = self.cx.view.is_single_group();
+            self.cx.is_single_group = self.cx.topology.is_single_group();
             self.pubsub.release_shard_channels(&mut self.cx);
         }
-        let view = &self.cx.view;
-        self.cx.outages.update_view(view);
+        let view = &self.cx.topology;
+        self.cx.group_outages.update_topology(view);
         self.cx.calls.client.see_leaders(&|group| view.leader(group), &|node| view.is_up(node));
     }
 
@@ -43,12 +43,12 @@ impl Gateway {
     pub fn set_cluster_version(&mut self, version: ClusterVersion) {
         self.cx.rules = version.rules();
         if self.cx.rules.has_rehearsals() {
-            self.router.coordination.trial_run_rules.set(self.cx.rules);
+            self.router.txn_context.trial_run_rules.set(self.cx.rules);
         }
         self.cx.calls.client.mark_chains(self.cx.rules.stops_chains());
-        let own = PeerCore { node: self.cx.view.node, core: CoreId(self.cx.settings.core) };
+        let own = PeerCore { node: self.cx.topology.node, core: CoreId(self.cx.settings.core) };
         let own = self.cx.rules.relays_hang_ups().then_some(own);
-        self.cx.calls.client.limit_links(own, self.cx.settings.smp);
+        self.cx.calls.client.limit_links(own, self.cx.settings.core_count);
     }
 
     /// Sets the initial values of `proto-max-bulk-len` and `client-query-buffer-limit`.
@@ -56,14 +56,16 @@ impl Gateway {
         let limits =
             [(Parameter::ArgumentBytesMax, argument_max), (Parameter::QueryBufferMax, command_max)];
         for (parameter, bytes) in limits {
-            let (value, stamp) = (bytes.cast_signed(), ChangeTime(Time(0), 0));
-            self.cx.change_parameter(ParameterChange { parameter, value, stamp, is_local: false });
+            let (value, changed_at) = (bytes.cast_signed(), ChangeTime(Time(0), 0));
+            let change = ParameterChange { parameter, value, changed_at, is_node_local: false };
+            self.cx.change_parameter(change);
         }
     }
 
-    /// For tests: sends calls of more than `call_max` bytes in chunks as small as `piece_min`. A blocking command must fit.
+    /// For tests: splits requests above `call_max` bytes into chunks as small as `piece_min`. A blocking command must
+    /// fit in `call_max`.
     ///
-    /// Does nothing while calls that were planned as short are queued, because chunking them would break their order.
+    /// Does nothing while requests are queued: they were routed as unsplit, so splitting them could reorder them.
     pub fn set_chunk_limits(&mut self, call_max: usize, piece_min: usize) {
         if self.router.is_idle() {
             self.cx.calls.client.shrink_pieces(call_max, piece_min);
@@ -76,46 +78,46 @@ impl Gateway {
         self.cx.budget.used()
     }
 
-    /// Sets whether another core is short of memory for long commands and replies, and returns whether this one is.
+    /// Records whether another core lacks memory for large commands and replies. Returns whether this core does.
     pub fn sync_memory_shortage(&mut self, elsewhere: bool) -> bool {
         self.cx.flow_control.other_core_lacks_memory = elsewhere;
         self.cx.has_memory_shortage()
     }
 
     /// Whether [`begin_turn`](Self::begin_turn) has work to continue.
-    pub fn has_pending_copies(&self) -> bool {
-        self.cx.has_pending_copies()
+    pub fn is_copying_large_payload(&self) -> bool {
+        self.cx.is_copying_large_payload()
     }
 
     /// Starts an event-loop turn: continues copying long commands and replies. Optional, as `tick` does this too.
     pub fn begin_turn(&mut self, now: Time) {
         self.cx.advance_time(now);
-        self.cx.begin_turn();
+        self.cx.continue_payload_copies();
         self.router.sequencer.tick(self.cx.now);
     }
 
-    /// Returns when batching of pipelines times out. That may precede the next tick; [`begin_turn`](Self::begin_turn)
-    /// handles it.
+    /// Returns when to stop waiting for more pipelined commands to batch. That may be before the next tick, so
+    /// [`begin_turn`](Self::begin_turn) checks it.
     #[inline]
     pub const fn batching_deadline(&self) -> Option<Time> {
         self.router.sequencer.deadline()
     }
 
     /// Sets how far the node is in applying its log after a start; `None` once it serves.
-    pub fn set_loading(&mut self, loading: Option<Loading>, now: Time) {
+    pub fn set_loading(&mut self, loading: Option<LoadingProgress>, now: Time) {
         self.cx.advance_time(now);
         self.cx.health.loading = loading;
         self.cx.update_availability(self.acl.users_freshness());
     }
 
     /// Returns the current view of the cluster.
-    pub const fn view(&self) -> &TopologyView {
-        &self.cx.view
+    pub const fn topology(&self) -> &TopologyView {
+        &self.cx.topology
     }
 
-    /// Presents the cluster as a standalone Redis on `address`, regardless of [`Settings::proxies`](crate::Settings).
-    pub fn add_standalone_listener(&mut self, address: SocketAddr) {
-        self.cx.listeners.add_standalone(address);
+    /// Presents the cluster as a standalone Redis on `address`, regardless of [`Settings::proxies_commands`](crate::Settings).
+    pub fn add_plain_listener(&mut self, address: SocketAddr) {
+        self.cx.listeners.add_plain_listener(address);
     }
 
     /// Accepts a new client connection. `elsewhere` is the number of clients on the node's other cores.
@@ -160,19 +162,19 @@ impl Gateway {
             let reason = DropReason::Other("it has left");
             return self.cx.outbox.emit(Output::Disconnect { connection, reason });
         }
-        self.pops.end_wait(&mut self.cx, connection);
+        self.pop_delivery.end_wait(&mut self.cx, connection);
         self.cx.outbox.runnable.push_back(connection);
     }
 
     /// Handles a closed client connection. Its commands in flight continue.
     pub fn on_close(&mut self, connection: ConnectionId) {
-        self.pops.abandon_wait(&mut self.cx, connection);
-        self.pops.restore_unwritten(&mut self.cx, connection);
+        self.pop_delivery.close_blocked_connection(&mut self.cx, connection);
+        self.pop_delivery.push_back_undelivered(&mut self.cx, connection);
         self.monitors.end_monitor(&mut self.cx, connection);
         self.tracker.end_tracking(&mut self.cx, connection);
         if let Some(state) = self.cx.connections.get_mut(connection) {
             self.pubsub.remove_all(state);
-            self.tracker.forget_target(state.client.id);
+            self.tracker.remove_redirect_target(state.client.id);
             let wait = state.blocking.cross_group.take();
             end_cross_group_wait(&mut self.cx, wait);
         }
@@ -193,25 +195,25 @@ impl Gateway {
             self.input_ended(connection, now);
         }
         self.cx.stats.statistics.tick(self.cx.now);
-        self.cx.update_fetch_budget();
+        self.cx.update_long_reply_budget();
         self.cx.calls.client.handle_timeout(self.cx.now);
         self.router.send_delayed_steps(&mut self.cx);
         self.router.sequencer.tick(self.cx.now);
-        if self.router.merger.mark_overdue_batches(self.cx.now) {
+        if self.router.commit_batcher.mark_overdue_batches(self.cx.now) {
             self.router.handle_outages(&mut self.cx);
         }
-        self.tracking_barriers.tick(self.cx.now);
+        self.invalidation_barriers.tick(self.cx.now);
         announce_changes(self);
-        self.cx.maybe_resume();
-        self.cx.begin_turn();
+        self.cx.resume_postponed_if_due();
+        self.cx.continue_payload_copies();
         self.cx.check_paused_clients();
-        self.pops.finish_probed_replies(&mut self.cx);
-        self.pops.retry_push_backs(&mut self.cx);
+        self.pop_delivery.finish_half_close_probes(&mut self.cx);
+        self.pop_delivery.retry_push_backs(&mut self.cx);
         if self.scripts.loader.resume() {
             self.cx.retry_postponed_commands();
         }
-        if self.cx.check_clients() {
-            self.pops.abandon_overdue_waits(&mut self.cx);
+        if self.cx.close_idle_or_slow_clients() {
+            self.pop_delivery.abandon_overdue_waits(&mut self.cx);
             self.pubsub.expire_partial_messages(&mut self.cx);
         }
     }
@@ -222,15 +224,15 @@ impl Gateway {
     pub fn deadline(&self) -> Option<Time> {
         let deadlines = [
             self.cx.calls.client.deadline(),
-            self.cx.postponed.pause.map(|pause| pause.until),
-            self.cx.postponed.retry_at,
-            self.cx.next_client_check(),
+            self.cx.postponed_clients.active_client_pause.map(|pause| pause.until),
+            self.cx.postponed_clients.retry_at,
+            self.cx.next_client_check_at(),
             self.cx.disconnect_deadline(),
-            self.cx.flow_control.recheck_paused_at,
-            self.cx.has_pending_copies().then_some(self.cx.now),
-            self.pops.deadline(),
+            self.cx.flow_control.recheck_paused_clients_at,
+            self.cx.is_copying_large_payload().then_some(self.cx.now),
+            self.pop_delivery.deadline(),
             self.router.deadline(),
-            self.tracking_barriers.deadline(),
+            self.invalidation_barriers.deadline(),
             self.sentinel.deadline(),
             self.scripts.loader.is_busy().then_some(self.cx.now),
             self.cx.stats.statistics.next_sample(),
@@ -250,18 +252,18 @@ impl Gateway {
 
     /// Whether commands are in flight, or held back.
     pub fn is_busy(&self) -> bool {
-        self.has_work() || !self.cx.postponed.connections.is_empty()
+        self.has_work() || !self.cx.postponed_clients.connections.is_empty()
     }
 
     /// Whether any subsystem has work in flight or scheduled.
     fn has_work(&self) -> bool {
         self.cx.calls.is_busy()
             || self.broadcasts.is_busy()
-            || self.tracking_barriers.is_busy()
+            || self.invalidation_barriers.is_busy()
             || self.pubsub.is_busy()
-            || self.pops.deadline().is_some()
+            || self.pop_delivery.deadline().is_some()
             || self.router.deadline().is_some()
-            || self.cx.has_pending_copies()
+            || self.cx.is_copying_large_payload()
     }
 
     /// Begins a shutdown, after the node has transferred the leaderships that it could. Cluster clients get `MOVED`;
@@ -283,13 +285,13 @@ impl Gateway {
         self.cx.calls.client.handle_connected(connection, self.cx.now);
     }
 
-    /// Passes received frames to the client core.
+    /// Passes bytes received from a Raft group to the gateway's embedded native-protocol client.
     pub fn on_native_input(&mut self, connection: ConnectionId, bytes: &[u8], now: Time) {
         self.cx.advance_time(now);
         self.cx.calls.client.handle_bytes(connection, bytes, self.cx.now);
     }
 
-    /// Reports that a connection of the client core is closed, or could not be made.
+    /// Reports that one of the gateway's own connections to a cluster node has closed, or could not be opened.
     pub fn on_native_close(&mut self, connection: ConnectionId, now: Time) {
         self.cx.advance_time(now);
         self.cx.calls.client.handle_closed(connection, self.cx.now);
@@ -301,7 +303,7 @@ impl Gateway {
     }
 
     /// Reports that the first `count` bytes of [`native_unsent_bytes`](Self::native_unsent_bytes) were sent.
-    pub fn on_native_sent(&mut self, connection: ConnectionId, count: usize) {
+    pub fn on_native_bytes_sent(&mut self, connection: ConnectionId, count: usize) {
         self.cx.calls.client.handle_sent(connection, count);
     }
 
@@ -313,7 +315,7 @@ impl Gateway {
 
     /// Returns the statistics from the last view. Core 0 reports those of the whole node, and the other cores none.
     fn cached_node_stats(&self) -> NodeStats {
-        if self.cx.settings.core == 0 { self.cx.view.stats } else { NodeStats::default() }
+        if self.cx.settings.core == 0 { self.cx.topology.stats } else { NodeStats::default() }
     }
 
     /// Returns the driver's next action, if any. `stats` is called for this core's current statistics when `INFO` needs
@@ -326,7 +328,7 @@ impl Gateway {
                 cx.calls.long_calls.submit_new_calls(&mut cx.calls.client, &cx.budget, cx.now);
             }
             if let Some(action) = self.cx.calls.client.poll_action() {
-                return Some(Output::ClientIo(action));
+                return Some(Output::EmbeddedClientIo(action));
             }
             if let Some(command) = self.cx.calls.client.take_parked() {
                 self.cx.requeue_unexecuted(command);
@@ -343,8 +345,9 @@ impl Gateway {
             while let Some(message) = self.cx.outbox.ready_publishes.pop_front() {
                 self.pubsub.publish_deferred(&mut self.cx, message);
             }
-            if let Some((popped, pending)) = self.router.popped_replies.pop() {
-                self.pops.handle_popped(&mut self.cx, &mut self.tracker, popped, pending);
+            if let Some((popped, pending)) = self.router.blocking_pop_replies.pop() {
+                let Self { pop_delivery, cx, tracker, .. } = self;
+                pop_delivery.handle_popped(cx, tracker, popped, pending);
                 continue;
             }
             if self.broadcasts.has_work() {
@@ -352,7 +355,7 @@ impl Gateway {
                 continue;
             }
             if self.tracker.flush_invalidations(&mut self.cx)
-                || self.tracking_barriers.maybe_advance(&mut self.cx, &self.tracker)
+                || self.invalidation_barriers.maybe_advance(&mut self.cx, &self.tracker)
             {
                 continue;
             }
@@ -365,26 +368,26 @@ impl Gateway {
                 continue;
             }
             if self.router.sequencer.has_work() {
-                self.advance_sequencer();
+                self.advance_locked_batches();
                 continue;
             }
-            if self.cx.outages.take_new_outage() {
+            if self.cx.group_outages.take_new_outage() {
                 self.router.handle_outages(&mut self.cx);
                 continue;
             }
-            if self.router.merger.needs_batching() {
+            if self.router.commit_batcher.needs_batching() {
                 self.router.advance_commit_batches(&mut self.cx);
                 continue;
             }
             if self.monitors.flush(&mut self.cx) {
                 continue;
             }
-            let Some(connection) = self.cx.outbox.to_flush.pop() else {
+            let Some(connection) = self.cx.outbox.connections_to_flush.pop() else {
                 // The output that was just sent may have freed memory for the client core to fetch long replies.
                 if !self.cx.calls.client.lacks_room() {
                     return None;
                 }
-                self.cx.update_fetch_budget();
+                self.cx.update_long_reply_budget();
                 if self.cx.calls.client.lacks_room() && !self.cx.calls.client.has_completions() {
                     return None;
                 }
@@ -397,8 +400,8 @@ impl Gateway {
     }
 
     /// Reports that the wall clock was set. `offset`: the microseconds since 1970 at the node's time zero.
-    pub const fn set_wall_offset(&mut self, offset: u64) {
-        self.cx.settings.wall_offset = offset;
+    pub const fn set_wall_clock_offset(&mut self, offset: u64) {
+        self.cx.settings.wall_clock_offset_us = offset;
     }
 
     /// This core's counters.
@@ -406,35 +409,35 @@ impl Gateway {
         self.cx.stats.statistics.totals()
     }
 
-    /// Reports that the last byte of a client's oldest [`Output::SendAndConfirm`] was, or may have been, written to its socket.
+    /// Reports that the last byte of a client's oldest [`Output::SendAndReportWritten`] was, or may have been, written to its socket.
     pub fn on_reply_written(&mut self, connection: ConnectionId) {
         let state = self.cx.connections.get_mut(connection);
         if let Some((popped, _)) = state.and_then(|it| it.blocking.undelivered_pops.pop_front()) {
-            release_wait_record(&mut self.cx, &popped);
+            release_stored_pop_reply(&mut self.cx, &popped);
         }
     }
 
     /// Makes cross-group commands atomic, which needs cluster version 4. The driver must then call
-    /// [`resolve_abandoned`](Self::resolve_abandoned).
+    /// [`resolve_abandoned_txns`](Self::resolve_abandoned_txns).
     pub const fn enable_cross_group_txns(&mut self) {
         self.router.policy.cross_group = CrossGroupPolicy::Atomic;
     }
 
     /// Reverts to non-atomic, per-slot execution of cross-group commands, because the cluster version is too old.
-    pub const fn split_cross_group(&mut self) {
+    pub const fn split_cross_group_commands(&mut self) {
         if matches!(self.router.policy.cross_group, CrossGroupPolicy::Atomic) {
-            self.router.policy.cross_group = CrossGroupPolicy::Split;
+            self.router.policy.cross_group = CrossGroupPolicy::SplitBySlot;
         }
     }
 
-    /// Finishes the abandoned transactions among `unfinished`, which this core's reactor reports. Every gateway must
-    /// call this a few times a second if any gateway [commits](Self::enable_cross_group_txns) across groups.
+    /// Commits or aborts the cross-group transactions in `unfinished` (this core's list) whose coordinator is gone. If any
+    /// gateway [enables](Self::enable_cross_group_txns) such transactions, all must call this a few times a second.
     #[doc(hidden)]
-    pub fn resolve_abandoned(&mut self, unfinished: &[(Unfinished, bool)], now: Time) {
+    pub fn resolve_abandoned_txns(&mut self, unfinished: &[(Unfinished, bool)], now: Time) {
         self.cx.advance_time(now);
-        self.router.resolve_abandoned(&mut self.cx, unfinished);
-        self.router.coordination.key_copy_cache.expire(now);
-        self.router.coordination.charge_key_cache();
+        self.router.resolve_abandoned_txns(&mut self.cx, unfinished);
+        self.router.txn_context.key_copy_cache.expire(now);
+        self.router.txn_context.charge_key_cache_memory();
     }
 
     /// Checks the connections' queues, the locked batches and the commits. For tests, once `poll` has returned `None`.
@@ -449,8 +452,9 @@ impl Gateway {
 
     /// Returns this gateway's counters of cross-group transactions and ordered pipeline commands.
     pub fn cross_group_totals(&self) -> CrossGroupTotals {
-        let ordered_commands = self.cx.stats.ordered_commands;
-        CrossGroupTotals { ordered_commands, ..self.router.coordination.totals() }
+        let cross_slot_ordered_commands = self.cx.stats.cross_slot_ordered_commands;
+        let totals = self.router.txn_context.cross_group_totals();
+        CrossGroupTotals { cross_slot_ordered_commands, ..totals }
     }
 
     /// Makes the gateway reject commands that cannot be atomic because their keys are in several groups.
@@ -458,15 +462,15 @@ impl Gateway {
         self.router.policy.cross_group = CrossGroupPolicy::Refuse;
     }
 
-    /// Whether the pipelined commands of plain clients keep their order between slots.
-    pub fn orders_pipelines(&self) -> bool {
-        self.cx.listeners.has_standalone()
-            && self.router.pipeline_order(&self.cx, RedisMode::Plain) != OrderScope::None
+    /// Whether a non-cluster client's pipelined commands execute in order even when they go to different slots.
+    pub fn keeps_pipeline_order(&self) -> bool {
+        let scope = || self.router.pipeline_order_scope(&self.cx, RedisMode::Plain);
+        self.cx.listeners.has_plain_listener() && scope() != PipelineOrderScope::None
     }
 
     /// Makes pipelined commands keep their order only within a slot, even if cross-group commands are atomic.
     pub const fn relax_pipeline_order(&mut self) {
-        self.router.policy.orders_pipelines = false;
+        self.router.policy.keeps_pipeline_order = false;
     }
 
     /// Handles the key changes that this core's reactor reports. Call it after passing on that turn's replies.
@@ -474,29 +478,29 @@ impl Gateway {
         self.tracker.publish_changes(&mut self.cx, changes);
     }
 
-    /// Reports that all replies of this turn were passed on, so that the invalidations can follow them.
+    /// Signals that this event-loop turn's replies are all passed on, so that cache invalidations may now follow them.
     pub fn end_turn(&mut self) {
         self.tracker.end_turn();
-        self.tracking_barriers.end_turn();
+        self.invalidation_barriers.finish_caught_up_barriers();
     }
 
-    /// Enables read-your-writes for caching clients. The driver must then call `take_tracking_read` after polling.
+    /// Enables read-your-writes for `CLIENT TRACKING`. The I/O loop must then call `take_catch_up_read` after polling.
     #[doc(hidden)]
-    pub const fn enable_tracking_barriers(&mut self) {
-        self.tracking_barriers.is_enabled = true;
+    pub const fn enable_invalidation_barriers(&mut self) {
+        self.invalidation_barriers.is_enabled = true;
     }
 
-    /// Returns the next read that waits for a local replica to apply a caching client's writes. The frame goes to this
-    /// core's reactor, whichever node leads the group.
+    /// Returns the next internal read for `CLIENT TRACKING`, whose reply shows that this node's replica has applied a
+    /// client's writes. The caller must pass it to this core's reactor, even if another node leads the group.
     #[doc(hidden)]
-    pub fn take_tracking_read(&mut self) -> Option<AlignedBuf> {
-        self.tracking_barriers.take_read()
+    pub fn take_catch_up_read(&mut self) -> Option<AlignedBuf> {
+        self.invalidation_barriers.take_catch_up_read()
     }
 
-    /// Handles the response to a read from `take_tracking_read`, which a caching client's invalidations wait for.
+    /// Handles the reply to a `take_catch_up_read` read, which confirms that a caching client's writes are applied here.
     #[doc(hidden)]
-    pub fn on_tracking_read_reply(&mut self, head: &ReplyHead) {
-        self.tracking_barriers.handle_reply(&mut self.cx, head);
+    pub fn on_catch_up_read_reply(&mut self, head: &ReplyHead) {
+        self.invalidation_barriers.handle_reply(&mut self.cx, head);
     }
 
     /// Reports how many bytes of a client's output the socket has not accepted yet. Call it whenever that changes.
@@ -505,14 +509,14 @@ impl Gateway {
         self.cx.set_unsent_bytes(connection, bytes);
     }
 
-    /// Handles a message from this core's Pub/Sub broker. `INFO` gets the node's statistics from the last view.
+    /// Handles a message from this core's Pub/Sub broker. If it asks for `INFO`, cached node statistics are used.
     pub fn on_broker_message(&mut self, message: ToGateway, now: Time) {
         let stats = self.cached_node_stats();
-        self.on_broker_message_with(message, now, &|| stats);
+        self.on_broker_message_with_stats(message, now, &|| stats);
     }
 
     /// Handles a message from this core's broker. `stats` is as for [`poll_with_stats`](Self::poll_with_stats).
-    pub fn on_broker_message_with(
+    pub fn on_broker_message_with_stats(
         &mut self,
         message: ToGateway,
         now: Time,
@@ -520,9 +524,9 @@ impl Gateway {
     ) {
         self.cx.advance_time(now);
         match message {
-            ToGateway::ServeBatch(id, batch) => {
-                let answers = serve_broker_batch(self, &batch, stats);
-                self.cx.outbox.emit(Output::PubSub(ToBroker::BatchServed(id, answers)));
+            ToGateway::RequestBatch(id, batch) => {
+                let answers = answer_pubsub_broker_batch(self, &batch, stats);
+                self.cx.outbox.emit(Output::PubSub(ToBroker::BatchReplies(id, answers)));
             }
             ToGateway::BatchDone(ticket, answers) => {
                 let Self { pubsub, cx, broadcasts, .. } = self;

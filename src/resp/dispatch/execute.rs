@@ -21,13 +21,14 @@ const HTTP_KEYWORDS: [&[u8]; 2] = [b"post", b"host:"];
 impl Gateway {
     /// Executes one command, or puts it in flight.
     pub(super) fn execute(&mut self, state: &mut Connection, args: Args<'_>) -> Verdict {
-        if state.is_exclusive() && !state.is_consecutive_publish(args) {
+        use ExecutionMode::{Exclusive, Immediate, RoutedByKeys};
+        if state.runs_exclusive_command() && !state.is_consecutive_publish(args) {
             return Verdict::Wait;
         }
-        if state.prefetch.as_ref().is_some_and(|prefetch| prefetch.is_answered) {
-            return self.after_command(state, state.last_command, args, Verdict::Done);
+        if state.prefetched_data.as_ref().is_some_and(|prefetch| prefetch.is_command_answered) {
+            return self.record_executed_command(state, state.last_command, args, Verdict::Done);
         }
-        state.hold_for_invalidations();
+        state.hold_reply_for_invalidations();
         // Most commands have the same name as the one before, which saves the lookup.
         let name = args.at(0);
         let same = state.last_command.map(Command::container).filter(|last| last.is_named(name));
@@ -40,7 +41,7 @@ impl Gateway {
             }
             state.abort_multi();
             state.replies.error(&unknown_command(args));
-            return self.after_command(state, None, args, Verdict::Rejected);
+            return self.record_executed_command(state, None, args, Verdict::Rejected);
         };
         if !command.arity_ok(args.len()) {
             let mut error = wrong_arity(command.name);
@@ -51,13 +52,13 @@ impl Gateway {
                     format!("EXECABORT Transaction discarded because of: {}", arity_text("exec"));
             }
             let status = self.cx.reject(state, command, &error);
-            return self.after_command(state, Some(command), args, status);
+            return self.record_executed_command(state, Some(command), args, status);
         }
         if self.cx.is_draining(state.mode())
             && (command.id == Id::EXEC || !command.has(Flags::LOADING))
         {
             let status = self.cx.reject_or_abort(state, command, SHUTDOWN_ERROR);
-            return self.after_command(state, Some(command), args, status);
+            return self.record_executed_command(state, Some(command), args, status);
         }
         let found = if command.is_container() { subcommand_of(command, args) } else { Ok(command) };
         let resolved = found.as_ref().map_or(command, |resolved| *resolved);
@@ -65,31 +66,31 @@ impl Gateway {
             && let Err(error) = check_sizes(&self.cx, state, resolved, args)
         {
             let status = self.cx.reject(state, command, &error);
-            return self.after_command(state, Some(resolved), args, status);
+            return self.record_executed_command(state, Some(resolved), args, status);
         }
         // Pub/Sub is always checked: a user with all commands and keys may still lack channels.
         if (!self.acl.needs_no_check(state) || matches!(command.id, Id::PubSub(_)))
             && found.is_ok()
             && let Err(status) = self.acl.authorize(&mut self.cx, state, resolved, args)
         {
-            return self.after_command(state, Some(resolved), args, status);
+            return self.record_executed_command(state, Some(resolved), args, status);
         }
         let is_health_check = matches!(resolved.id, Id::PING | Id::ROLE | Id::INFO);
         if is_health_check || self.cx.health.needs_command_check() {
             self.cx.update_availability(self.acl.users_freshness());
             if let Err(status) = self.cx.check_availability(state, resolved) {
-                return self.after_command(state, Some(resolved), args, status);
+                return self.record_executed_command(state, Some(resolved), args, status);
             }
         }
-        // Scripts are not paused as writes here: whether one may write is known only once its source is resolved.
+        // A write pause does not hold scripts back here, because only a script's source, found later, shows if it writes.
         let is_held = |pause: Pause| {
-            pause.blocks(!resolved.runs_script() && may_write(state, resolved), self.cx.now)
+            pause.delays_command(!resolved.runs_script() && may_write(state, resolved), self.cx.now)
         };
-        if self.cx.postponed.pause.is_some_and(is_held) {
-            return self.cx.postpone(state);
+        if self.cx.postponed_clients.active_client_pause.is_some_and(is_held) {
+            return self.cx.postpone_current_command(state);
         }
         let run = execution_mode(resolved.id);
-        if matches!(run, ExecutionMode::Exclusive(_)) && !state.all_answered()
+        if matches!(run, Exclusive(_)) && !state.all_answered()
             || would_delay_invalidation(state, resolved, args)
             || !state.batch.deferred_publishes.is_empty() && may_run_script(state, resolved)
         {
@@ -97,29 +98,27 @@ impl Gateway {
         }
         state.last_command = Some(resolved);
         let status = match (run, found) {
-            _ if state.modes.is_monitor && resolved.has(Flags::READONLY | Flags::WRITE) => {
+            _ if state.client_modes.is_monitor && resolved.has(Flags::READONLY | Flags::WRITE) => {
                 self.cx.reject(state, command, "ERR Replica can't interact with the keyspace")
             }
             (_, Err(error)) => self.cx.reject(state, command, &error),
-            _ if state.is_push_only()
-                && let Some(error) = state.subscriber_error(resolved) =>
+            _ if state.is_resp2_subscriber()
+                && let Some(error) = state.subscribe_mode_error(resolved) =>
             {
                 self.cx.reject(state, command, &error)
             }
             _ if state.multi.queued.is_some() && !bypasses_multi(command.id) => {
                 self.queue_for_exec(state, resolved, args)
             }
-            (ExecutionMode::Immediate(run) | ExecutionMode::Exclusive(run), _) => {
-                self.run_handler(state, resolved, run, args)
+            (Immediate(run) | Exclusive(run), _) => {
+                self.run_command_handler(state, resolved, run, args)
             }
-            (ExecutionMode::Keyed, _) => {
-                self.router.run_key_command(&mut self.cx, state, resolved, args)
-            }
+            (RoutedByKeys, _) => self.router.run_key_command(&mut self.cx, state, resolved, args),
         };
-        self.after_command(state, Some(resolved), args, status)
+        self.record_executed_command(state, Some(resolved), args, status)
     }
 
-    fn run_handler(
+    fn run_command_handler(
         &mut self,
         state: &mut Connection,
         command: &'static Command,
@@ -135,7 +134,7 @@ impl Gateway {
 
     /// Updates statistics, `MONITOR`, tracking and the reply mode after a command, unless it has to wait.
     #[inline]
-    fn after_command(
+    fn record_executed_command(
         &mut self,
         state: &mut Connection,
         command: Option<&'static Command>,
@@ -157,25 +156,25 @@ impl Gateway {
             }
             (Verdict::InFlight, Some(command)) => {
                 if self.cx.stats.is_slow_log_on() {
-                    state.record_args(command, args);
+                    state.save_slow_log_args(command, args);
                 }
                 self.monitors.show_command(&mut self.cx, state, command, args);
             }
             _ => _ = self.cx.stats.record_error(state),
         }
-        if state.prefetch.take().is_some() {
-            // Drop the connection's copy of the function libraries: a rejected command may not have checked that it is
-            // current.
+        if state.prefetched_data.take().is_some() {
+            // Drop the cached function libraries, which may be stale if the command was rejected before it checked them.
             state.libraries = None;
             end_cross_group_wait(&mut self.cx, state.blocking.cross_group.take());
         }
         if state.tracking.is_some() {
-            let scripts_report = self.router.plan_context(&self.cx, state).reports_read_keys();
+            let scripts_report =
+                self.router.plan_context(&self.cx, state).reports_keys_read_by_scripts();
             self.tracker.record_reads(state, command, args, status, scripts_report);
         }
-        if state.replies.mode != ReplyMode::Off {
+        if state.replies.client_reply_mode != ReplyMode::Off {
             let skips = std::mem::take(&mut state.replies.skips_next);
-            state.replies.mode = if skips { ReplyMode::Skip } else { ReplyMode::On };
+            state.replies.client_reply_mode = if skips { ReplyMode::Skip } else { ReplyMode::On };
         }
         status
     }
@@ -192,18 +191,18 @@ fn may_write(state: &Connection, command: &'static Command) -> bool {
         || command.id == Id::EXEC && queued()
 }
 
-/// Whether the command may run a script. It must then wait for deferred `PUBLISH` messages, which its own could overtake.
+/// Whether the command may run a script. If so, it waits for earlier `PUBLISH` commands that are still deferred, or the
+/// script's messages could overtake theirs.
 fn may_run_script(state: &Connection, command: &'static Command) -> bool {
     match &state.multi.queued {
-        Some(transaction) => {
-            command.id == Id::EXEC && transaction.key_commands.has_flag(Traits::ANY_KEYS)
-        }
+        Some(queued) => command.id == Id::EXEC && queued.key_commands.has_flag(Traits::ANY_KEYS),
         None => command.runs_script() || command.id == Id::ONCE,
     }
 }
 
-/// Whether a caching client's command must wait for those in flight, so that a write's invalidation is not late. Keys
-/// being read, and all keys during an incrementally answered `EXEC`, are invalidated only after all replies.
+/// Whether a `CLIENT TRACKING` client's command must wait for its commands in flight. Invalidations of keys being read
+/// (of all keys, if an `EXEC` is answered in parts) are held until all replies are sent. So overlapping such a command
+/// with a write would deliver the write's invalidation too late.
 #[inline]
 fn would_delay_invalidation(state: &Connection, command: &'static Command, args: Args<'_>) -> bool {
     let Some(tracking) = state.tracking.as_ref().filter(|_| state.batch.in_flight > 0) else {

@@ -11,9 +11,9 @@ use crate::context::{FlowControl, Output};
 use crate::gateway::Gateway;
 use crate::node::Parameter;
 use crate::plan::BatchRouting;
-use crate::protocol::{Args, IN_PLACE_LIMITS, Verdict};
+use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, Verdict};
 
-const NO_LOGIN_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
+const UNAUTHENTICATED_LIMITS: Limits = Limits { argument_max: 16 << 10, arguments_max: 10 };
 
 impl Gateway {
     /// Executes the connection's buffered input and then `bytes`, and buffers what has to wait.
@@ -30,7 +30,7 @@ impl Gateway {
             }
         }
         if state.input.backlog() == 0 {
-            // Parse straight from the receive buffer: mostly no byte is left to be copied.
+            // Parse directly from the receive buffer, and copy only the unparsed rest, which is usually empty.
             let taken = self.execute_batch(state, bytes);
             state.input.push(&bytes[taken..], &self.cx.budget);
         } else {
@@ -43,8 +43,8 @@ impl Gateway {
             // An idle connection holds no buffer.
             (state.input.buffer, state.input.offset) = (Vec::new(), 0);
             if state.input.long_command.is_none() {
-                state.input.moved_errors.clear();
-                state.batch.logged_reads.end_pipeline();
+                state.input.moved_error_by_slot.clear();
+                state.batch.reads_via_log.stop_reads_via_log();
             }
         }
     }
@@ -54,9 +54,10 @@ impl Gateway {
         let mut is_dry = false;
         while state.batch.in_flight == 0 && !state.is_closing {
             let is_low = is_dry || state.input.buffer.len() - state.input.offset < READ_AHEAD_MAX;
-            if is_low && !state.input.backlog.is_empty() && FlowControl::has_copy_budget(state) {
+            if is_low && !state.input.backlog.is_empty() && FlowControl::may_copy_more_bytes(state)
+            {
                 let bytes = state.input.refill(&self.cx.budget);
-                self.cx.flow_control.record_copied(state, bytes);
+                self.cx.flow_control.record_copied_bytes(state, bytes);
             } else if is_dry {
                 return;
             }
@@ -73,12 +74,12 @@ impl Gateway {
     }
 
     fn size_limits(&self) -> SizeLimits<'_> {
-        let parameters = &self.cx.stats.parameters;
+        let parameters = &self.cx.stats.node_parameters;
         let bulk_len_max = parameters.get_usize(Parameter::ArgumentBytesMax);
         SizeLimits {
             argument_max: if self.cx.rules.has_long_values() { bulk_len_max } else { VALUE_MAX },
             command_max: parameters.get_usize(Parameter::QueryBufferMax),
-            budget: &self.cx.budget,
+            memory_budget: &self.cx.budget,
         }
     }
 
@@ -100,7 +101,7 @@ impl Gateway {
         taken
     }
 
-    /// Passes a long command its share of `bytes`. Returns how many bytes it took, and whether it has ended.
+    /// Feeds `bytes` to a large, partly received command. Returns the bytes consumed, and whether it has ended.
     #[cold]
     fn feed_long_command(&mut self, state: &mut Connection, bytes: &[u8]) -> (usize, bool) {
         let mut rest = bytes;
@@ -167,8 +168,8 @@ impl Gateway {
         }
         let mut parser = std::mem::take(&mut state.input.parser);
         state.replies.is_full = false;
-        let map = (!self.cx.is_single_group).then_some(&self.cx.view.map);
-        state.batch.start_accepting(self.router.pipeline_order(&self.cx, state.mode()), map);
+        let map = (!self.cx.is_single_group).then_some(&self.cx.topology.map);
+        state.batch.start_accepting(self.router.pipeline_order_scope(&self.cx, state.mode()), map);
         self.cx.calls.client.share_stream(true);
         while !state.is_closing {
             self.cx.calls.client.chain(state.batch.chains_next_command());
@@ -190,7 +191,7 @@ impl Gateway {
                 }
                 break;
             }
-            if state.multi.exec.is_some() {
+            if state.multi.running_exec.is_some() {
                 state.multi.is_in_exec = true;
                 let status = self.resume_exec(state);
                 state.multi.is_in_exec = false;
@@ -201,8 +202,8 @@ impl Gateway {
                 }
             }
             let (rest, is_known) = (&bytes[taken..], state.auth.login.is_some());
-            let step =
-                parser.step(rest, if is_known { &IN_PLACE_LIMITS } else { &NO_LOGIN_LIMITS });
+            let limits = if is_known { &IN_PLACE_PARSER_LIMITS } else { &UNAUTHENTICATED_LIMITS };
+            let step = parser.step(rest, limits);
             let is_long = match step {
                 Ok(ParseStep::Command(_)) => false,
                 Ok(ParseStep::Incomplete) => rest.len() > SHORT_COMMAND_MAX,
@@ -211,7 +212,7 @@ impl Gateway {
             match step {
                 _ if is_long && is_known && parser.switch_to_streaming().is_some() => {
                     let begun = std::mem::take(&mut parser);
-                    // A long command runs alone, so it waits for the commands in flight.
+                    // A very large command is not pipelined with others, so wait until the earlier commands are answered.
                     if state.batch.in_flight > 0 {
                         break;
                     }
@@ -239,14 +240,15 @@ impl Gateway {
         self.cx.calls.client.chain(false);
         self.cx.calls.client.share_stream(false);
         state.input.executed_bytes += taken;
-        self.cx.stats.ordered_commands += state.batch.cross_slot_ordered_count() as u64;
+        self.cx.stats.cross_slot_ordered_commands +=
+            state.batch.cross_slot_ordered_commands() as u64;
         if taken == bytes.len() {
-            parser.shrink();
+            parser.shrink_buffers();
         }
         state.input.parser = parser;
         state.save_batch_for_retry(&bytes[..taken]);
         state.batch.stop_accepting();
-        if state.batch.routing() == BatchRouting::Locked {
+        if state.batch.routing() == BatchRouting::LockKeysFirst {
             self.router.sequencer.add_pipeline(state.id);
         }
         taken
@@ -258,10 +260,10 @@ impl Gateway {
         self.execute_input(&mut state, bytes);
         self.cx.throttle_input(&mut state);
         if let Some(bytes) = state.take_memory_report() {
-            self.cx.outbox.emit(Output::ClientMemory { connection, bytes });
+            self.cx.outbox.emit(Output::ReportClientMemory { connection, bytes });
         }
         if state.replies.has_output() || state.is_closing {
-            self.cx.outbox.to_flush.push(connection);
+            self.cx.outbox.connections_to_flush.push(connection);
         }
         self.cx.connections.put_back(state);
     }

@@ -3,7 +3,7 @@
 use sunstar_acl::{DenialEvent, DenialReason};
 use sunstar_base::decimal::read as integer;
 use sunstar_commands::Command;
-use sunstar_commands::script_notes::ScriptNote;
+use sunstar_commands::script_notes::ScriptEvent;
 
 use crate::gateway::Gateway;
 
@@ -11,30 +11,31 @@ use crate::gateway::Gateway;
 const EVENT_BUFFER_BYTES_MAX: usize = 4 << 10;
 
 impl Gateway {
-    /// Forwards the pending script events. It runs before the scripts are answered, so that later commands see the effect.
+    /// Passes reports of what scripts did to the statistics, `MONITOR` and `ACL LOG`. Runs before the scripts' replies
+    /// are sent, so that a client's next command finds them there.
     pub(super) fn process_script_events(&mut self) {
         let mut events = std::mem::take(&mut self.cx.script_events);
         events.append(self.cx.calls.client.script_notes());
-        for script_event in ScriptNote::read_all(&events) {
+        for script_event in ScriptEvent::read_all(&events) {
             match script_event {
-                ScriptNote::CommandStats { name, calls, failed_calls } => {
+                ScriptEvent::CommandStats { name, calls, failed_calls } => {
                     if let Some(command) = Command::by_full_name(name) {
                         self.cx.stats.statistics.record_nested_calls(command, calls, failed_calls);
                     }
                 }
-                ScriptNote::Denied { client, user, reason, object } => {
+                ScriptEvent::DeniedByAcl { client, user, reason, denied_name } => {
                     let mut reasons = [DenialReason::Key, DenialReason::Channel].into_iter();
                     let reason = reasons.find(|it| it.name().as_bytes() == reason);
                     let (reason, context) = (reason.unwrap_or(DenialReason::Command), "lua");
-                    let event =
-                        DenialEvent { reason, context, object: object.into(), user: user.into() };
+                    let object = denied_name.into();
+                    let event = DenialEvent { reason, context, object, user: user.into() };
                     let id = integer(client).unwrap_or(0).cast_unsigned();
                     let state = self.cx.connections.iter().find(|state| state.client.id == id);
                     let line = state
                         .map_or_else(|| format!("id={id}"), |it| it.client_list_line(self.cx.now));
-                    self.acl.log_refusal(event, &line, self.cx.now);
+                    self.acl.log_denial(event, &line, self.cx.now);
                 }
-                ScriptNote::MonitoredCommand { database, call } => {
+                ScriptEvent::CommandForMonitor { database, call } => {
                     self.monitors.show_script_call(&self.cx, database, call);
                 }
             }

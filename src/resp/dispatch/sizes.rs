@@ -8,16 +8,16 @@ use sunstar_commands::{Command, Flags, Id};
 
 use crate::connection::Connection;
 use crate::context::Context;
-use crate::protocol::{Args, KeyError, ONCE_INNER_INDEX, keys};
+use crate::protocol::{Args, KeyError, ONCE_COMMAND_ARG_INDEX, keys};
 
-/// The size in bytes of the largest command that carries no data. Its handler may copy and keep its arguments.
+/// The size limit in bytes of commands that carry no user data, as their handlers may copy and keep arguments.
 const NON_DATA_COMMAND_MAX: usize = 8 << 20;
 
 const NON_DATA_COMMAND_TOO_LARGE: &str =
     "ERR the arguments are too long for this command: 1 MiB each, and 8 MiB together";
 const SCRIPT_TOO_LARGE: &str = "ERR the script is too long: 1 MiB at most";
-const ABOVE_MAXMEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'. The command alone is larger than that.";
-const EMPTY_KEY: &str =
+const COMMAND_OVER_MAXMEMORY_ERROR: &str = "OOM command not allowed when used memory > 'maxmemory'. The command alone is larger than that.";
+const EMPTY_KEY_ERROR: &str =
     "ERR empty keys are not supported before cluster version 4: finish the upgrade of all nodes";
 
 /// Checks a command's key and argument sizes. Its arity must be checked already.
@@ -28,11 +28,8 @@ pub(super) fn check_sizes(
     command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    if args.is_long_command() || !cx.rules.has_long_values() {
-        check_all_sizes(cx, state, command, args)
-    } else {
-        Ok(())
-    }
+    let needs_check = args.is_long_command() || !cx.rules.has_long_values();
+    if needs_check { check_all_sizes(cx, state, command, args) } else { Ok(()) }
 }
 
 #[cold]
@@ -42,12 +39,13 @@ fn check_all_sizes(
     command: &'static Command,
     args: Args<'_>,
 ) -> Result<(), Cow<'static, str>> {
-    // Earlier releases accept an empty key only inside a transaction, and their tools do not expect one.
+    // In older cluster versions, allow an empty key name only in scripts and transactions, as earlier releases did:
+    // their tools do not expect one.
     let takes_empty =
         cx.rules.has_long_values() || command.runs_script() || state.multi.queued.is_some();
     for key in keys::command_keys(command, args) {
         match key.len() {
-            0 if !takes_empty => return Err(EMPTY_KEY.into()),
+            0 if !takes_empty => return Err(EMPTY_KEY_ERROR.into()),
             length if length > LONG_KEY_MAX && args.is_long_command() => {
                 return Err(KeyError::TooLong(length).text());
             }
@@ -56,14 +54,14 @@ fn check_all_sizes(
     }
     // Reject a command above `maxmemory` here: each group sees only its part, and would evict the whole cache for it.
     let exceeds = |limit| args.size() as u64 > limit;
-    if command.has(Flags::DENYOOM) && maxmemory(&cx.stored).is_some_and(exceeds) {
-        return Err(ABOVE_MAXMEMORY.into());
+    if command.has(Flags::DENYOOM) && maxmemory(&cx.cluster_settings).is_some_and(exceeds) {
+        return Err(COMMAND_OVER_MAXMEMORY_ERROR.into());
     }
     let is_short =
         || args.size() <= NON_DATA_COMMAND_MAX && args.iter_from(0).all(|it| it.len() <= VALUE_MAX);
     match command.id {
         Id::ONCE => {
-            let inner_args = args.skip(ONCE_INNER_INDEX);
+            let inner_args = args.skip(ONCE_COMMAND_ARG_INDEX);
             let container = Command::named(inner_args.at(0));
             match container.map(|it| it.resolve_subcommand(inner_args.get(1))) {
                 Some(inner) if inner.id != Id::ONCE && inner.arity_ok(inner_args.len()) => {

@@ -5,14 +5,15 @@ use sunstar_base::scope::database_of;
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_wire::resp::{Limits, RequestParser};
 
-use crate::commands::write_queued_script;
+use crate::commands::write_script_call_in_multi;
 use crate::connection::{Connection, ReplyShape, SHORT_COMMAND_MAX};
-use crate::context::write_call_prefix;
+use crate::context::write_scope_and_name;
 use crate::gateway::Gateway;
 use crate::node::Parameter;
-use crate::plan::{AccessMode, ExecCall, ExecProgress};
+use crate::plan::{AccessMode, ExecCallState, ExecProgress};
 use crate::protocol::{
-    Args, ErrorClass, Failure, IN_PLACE_LIMITS, OOM_ERROR, Verdict, declared_keys, keys,
+    Args, ErrorClass, Failure, IN_PLACE_PARSER_LIMITS, OOM_ERROR, Verdict, declared_script_keys,
+    keys,
 };
 use crate::routing::keyspace_prefix;
 
@@ -20,8 +21,8 @@ const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction
 const TXN_TOO_LARGE: &str = "ERR the transaction is too large (client-query-buffer-limit)";
 const NOT_EXECUTED_ERROR: &str = "ERR not executed: the first command of the transaction says why";
 
-/// Whether a command is rejected inside `MULTI`, although Redis may allow it. A non-atomic flush or `ONCE` could not
-/// keep its position in the transaction. The other commands would change the number of replies.
+/// Whether a command is rejected inside `MULTI`, although Redis may allow it. A non-atomic flush or an exactly-once
+/// (`ONCE`) command could not run in order with the rest. The others would change the number of replies.
 fn is_forbidden_in_multi(command: &'static Command, args: Args<'_>) -> bool {
     match command.id {
         Id::Transaction(_) => command.id != Id::UNWATCH,
@@ -41,28 +42,25 @@ impl Gateway {
         let (command, mode) = (resolved.container(), state.mode());
         let (mut writes, mut rest) = (resolved.has(Flags::WRITE), args.skip(1));
         if command.runs_script() {
-            let database =
-                state.multi.queued.as_ref().map_or(0, |transaction| transaction.database);
-            let queued = write_queued_script(self, state, database, command, args);
-            let Some((script, script_args)) = queued else {
-                return Verdict::Wait;
-            };
+            let database = state.multi.queued.as_ref().map_or(0, |it| it.database);
+            let queued = write_script_call_in_multi(self, state, database, command, args);
+            let Some((script, script_args)) = queued else { return Verdict::Wait };
             (writes, rest) = (script.access_mode == AccessMode::Write, script_args);
             if let Some((transaction, source)) = state.multi.queued.as_mut().zip(script.source) {
                 transaction.add_script_source(source);
             }
         }
         let transaction = state.multi.queued.as_mut().expect("looked at by the caller");
-        let head = &mut self.cx.calls.buffer;
+        let head = &mut self.cx.calls.head_buffer;
         match resolved.id {
             _ if command.runs_script() => {
-                let slots = declared_keys(command, args).map(Slot::of_key);
+                let slots = declared_script_keys(command, args).map(Slot::of_key);
                 transaction.add_call(resolved, args, head, rest, slots);
             }
             id if !matches!(id, Id::Transaction(_))
                 && keys::command_keys(resolved, args).next().is_some() =>
             {
-                write_call_prefix(mode.scope_of(command, transaction.database), command, head);
+                write_scope_and_name(mode.scope_of(command, transaction.database), command, head);
                 let slots = keys::command_keys(resolved, args).map(Slot::of_key);
                 transaction.add_call(resolved, args, head, rest, slots);
             }
@@ -71,8 +69,8 @@ impl Gateway {
                 transaction.add_call(resolved, args, &head, args, std::iter::empty());
                 if resolved.is_read() {
                     let request = args.to_request();
-                    transaction.keyless_bytes += request.len();
-                    transaction.keyspace_reads.push((transaction.command_count, request));
+                    transaction.keyless_command_bytes += request.len();
+                    transaction.whole_keyspace_reads.push((transaction.command_count, request));
                 }
             }
             _ if is_forbidden_in_multi(resolved, args) => {
@@ -86,14 +84,14 @@ impl Gateway {
                     _ = self.scripts.cache.add(args.at(2));
                 }
                 let request = args.to_request();
-                transaction.keyless_bytes += request.len();
+                transaction.keyless_command_bytes += request.len();
                 transaction.keyless_commands.push_back((transaction.command_count, request));
             }
         }
         transaction.command_count += 1;
         transaction.has_publish |= resolved.publishes();
         transaction.may_write |= writes;
-        if transaction.size() > self.cx.stats.parameters.get_usize(Parameter::QueryBufferMax) {
+        if transaction.size() > self.cx.stats.node_parameters.get_usize(Parameter::QueryBufferMax) {
             return self.cx.reject(state, command, TXN_TOO_LARGE);
         }
         let copied = transaction.size() - transaction.long_command_bytes;
@@ -108,25 +106,25 @@ impl Gateway {
 
     /// Executes or answers the next command of a transaction whose reply is written incrementally.
     pub(super) fn resume_exec(&mut self, state: &mut Connection) -> Verdict {
-        let mut exec = state.multi.exec.take().expect("looked at by the caller");
+        let mut exec = state.multi.running_exec.take().expect("looked at by the caller");
         if exec.answered_count == exec.command_count {
             return Verdict::Done;
         }
         let status = self.exec_next(state, &mut exec);
         if status == Verdict::Wait || exec.answered_count < exec.command_count {
-            state.multi.exec = Some(exec);
+            state.multi.running_exec = Some(exec);
         }
         status
     }
 
     fn exec_next(&mut self, state: &mut Connection, exec: &mut ExecProgress) -> Verdict {
+        use ExecCallState::{Executed, Failed, InFlight, Unsent};
         if exec.may_abort {
             return Verdict::Wait;
         }
-        if let Some((_, request)) =
-            exec.keyless_commands.pop_front_if(|(position, _)| *position == exec.answered_count)
-        {
-            let limits = Limits { argument_max: request.len(), ..IN_PLACE_LIMITS };
+        let next = exec.keyless_commands.pop_front_if(|(at, _)| *at == exec.answered_count);
+        if let Some((_, request)) = next {
+            let limits = Limits { argument_max: request.len(), ..IN_PLACE_PARSER_LIMITS };
             let mut parser = RequestParser::default();
             parser.step(&request, &limits).expect("of our own making");
             let status = self.execute(state, Args::new(&parser, &request));
@@ -137,25 +135,23 @@ impl Gateway {
             }
             return status;
         }
-        match &mut exec.keyed_call {
-            ExecCall::InFlight => return Verdict::Wait,
-            ExecCall::Failed(failure) => state.replies.error(&failure.to_string()),
-            ExecCall::Answered(replies) => {
-                state.reply_resp3(replies.next().unwrap_or_default());
-            }
-            ExecCall::Unsent(_, plan, _) if !state.accepts_access(plan.effective_access()) => {
+        match &mut exec.key_commands_call {
+            InFlight => return Verdict::Wait,
+            Failed(failure) => state.replies.error(&failure.to_string()),
+            Executed(replies) => _ = state.reply_resp3(replies.next().unwrap_or_default()),
+            Unsent(_, plan, _) if !state.can_start_command_with(plan.effective_access()) => {
                 return Verdict::Wait;
             }
-            &mut ExecCall::Unsent(command, plan, ref mut work) => {
+            &mut Unsent(command, plan, ref mut work) => {
                 let work = std::mem::take(&mut **work);
-                exec.keyed_call = ExecCall::InFlight;
-                let (cx, shape) = (&mut self.cx, ReplyShape::PartialExec);
+                exec.key_commands_call = InFlight;
+                let (cx, shape) = (&mut self.cx, ReplyShape::PartOfExecReplies);
                 let status =
                     self.router.begin_planned_command(cx, state, command, shape, plan, work);
                 if status != Verdict::InFlight {
                     let failure =
-                        Failure::Redis(ErrorClass::Invalid, NOT_EXECUTED_ERROR.to_owned());
-                    exec.keyed_call = ExecCall::Failed(failure);
+                        Failure::Redis(ErrorClass::NonRetryableErr, NOT_EXECUTED_ERROR.to_owned());
+                    exec.key_commands_call = Failed(failure);
                     exec.answered_count += 1;
                 }
                 return status;

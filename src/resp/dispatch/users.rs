@@ -24,20 +24,18 @@ impl Gateway {
         self.cx.calls.client.set_credentials(Some(Credentials::new(name, key)));
         for id in self.cx.connections.iter().map(|state| state.id).collect::<Vec<_>>() {
             let state = self.cx.connections.get_mut(id).expect("listed above");
-            state.auth.blocked_since = None;
+            state.auth.awaiting_acl_since = None;
             let earlier = state.auth.login.take();
-            match earlier.as_ref().map(|login| acl.refresh_login(login)) {
-                Some(Some(renewed))
-                    if earlier.as_ref().is_some_and(|it| renewed.is_unchanged_since(it)) =>
-                {
+            match earlier.as_ref().map(|login| (login, acl.refresh_login(login))) {
+                Some((login, Some(renewed))) if renewed.has_same_permissions_as(login) => {
                     state.auth.login = Some(renewed);
                     continue;
                 }
                 // A client that has only just connected stays, because it is about to give its password.
-                Some(None) if state.last_command.is_some() => {
-                    self.pops.close_client(&mut self.cx, id);
+                Some((_, None)) if state.last_command.is_some() => {
+                    self.pop_delivery.close_client(&mut self.cx, id);
                 }
-                Some(renewed) => state.auth.login = renewed,
+                Some((_, renewed)) => state.auth.login = renewed,
                 None => {
                     state.auth.login =
                         acl.anonymous_login().filter(|_| !acl.blocks_ip(state.client.address.ip()));
@@ -53,7 +51,7 @@ impl Gateway {
     /// Unblocks a client that lost permission for its blocking command, and closes a subscriber that lost a channel.
     fn recheck_permissions(&mut self, id: ConnectionId) {
         let Some(state) = self.cx.connections.get(id) else { return };
-        // Wake a cross-group wait, because its permissions are checked each time that it runs.
+        // Wake a command that is blocked on keys of several groups. Rerunning it checks its permissions again.
         self.cx.outbox.runnable.extend(state.blocking.cross_group.is_some().then_some(id));
         let Some(user) = state.auth.login.as_ref().map(Login::user) else { return };
         let call =
@@ -63,7 +61,7 @@ impl Gateway {
             unblock(&mut self.cx, id, CancelReason::PermissionDenied);
         }
         if !may_listen {
-            self.pops.close_client(&mut self.cx, id);
+            self.pop_delivery.close_client(&mut self.cx, id);
         }
     }
 }

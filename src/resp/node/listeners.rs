@@ -27,7 +27,8 @@ impl RedisMode {
         matches!(self, Self::Plain)
     }
 
-    /// Returns a command's database, and whether it may use other slots, as a non-cluster client's `SORT` patterns may.
+    /// Returns a command's database, and whether it may read keys of any slot. Only a non-cluster client's `SORT` may,
+    /// through its `BY` and `GET` patterns.
     #[inline]
     pub(crate) const fn scope_of(self, command: &Command, database: u8) -> Scope {
         let is_across = self.proxies() && matches!(command.id, Id::SORT | Id::SORT_RO);
@@ -60,22 +61,22 @@ pub(crate) struct Listeners(Vec<(SocketAddr, RedisMode)>);
 impl Listeners {
     /// The listeners of these settings. A driver without sockets names no address, and gets one listener on port 0.
     pub(crate) fn new(settings: &Settings) -> Self {
-        let mode = if settings.proxies { RedisMode::Plain } else { RedisMode::Cluster };
+        let mode = if settings.proxies_commands { RedisMode::Plain } else { RedisMode::Cluster };
         let unbound = settings.listeners.is_empty().then(|| SocketAddr::from(([0; 4], 0)));
         let addresses = settings.listeners.iter().copied().chain(unbound);
         Self(addresses.map(|address| (address, mode)).collect())
     }
 
-    pub(crate) fn add_standalone(&mut self, address: SocketAddr) {
+    pub(crate) fn add_plain_listener(&mut self, address: SocketAddr) {
         self.0.push((address, RedisMode::Plain));
     }
 
-    pub(crate) fn has_standalone(&self) -> bool {
+    pub(crate) fn has_plain_listener(&self) -> bool {
         self.0.iter().any(|&(_, mode)| mode == RedisMode::Plain)
     }
 
     /// Returns a listener's index among the non-cluster listeners, or 0 for a cluster listener.
-    pub(crate) fn standalone_index(&self, listener: Listener) -> usize {
+    pub(crate) fn plain_listener_index(&self, listener: Listener) -> usize {
         let before = self.0[..listener.index].iter().filter(|it| it.1 == RedisMode::Plain);
         if listener.redis_mode == RedisMode::Plain { before.count() } else { 0 }
     }

@@ -10,8 +10,8 @@ mod view;
 pub(crate) use listeners::{Listener, Listeners, RedisMode};
 pub(crate) use outages::Outages;
 pub(crate) use parameters::{
-    BULK_LEN_MAX, ChangeTime, ClientClass, LOG_LEVELS, Parameter, ParameterChange, Parameters,
-    QUERY_BUFFER_MAX, SIZE_LIMIT_MIN,
+    BULK_LEN_MAX, ChangeTime, ClientClass, LOG_LEVELS, NodeParameters, Parameter, ParameterChange,
+    QUERY_BUFFER_MAX, REQUEST_SIZE_LIMIT_MIN,
 };
 pub(crate) use sentinel::{
     MASTER_NAMES_SETTING, NO_PASSWORD_SETTING, REPLICA_ROLE_SETTING, SentinelEvent,

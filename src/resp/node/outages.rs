@@ -13,7 +13,7 @@ use super::view::TopologyView;
 #[derive(Debug, Default)]
 pub(crate) struct Outages {
     /// The groups that lack a majority or a leader, according to this node's view of the cluster.
-    down_in_view: VecSet<GroupId>,
+    groups_seen_as_down: VecSet<GroupId>,
     /// The groups whose last call has ended without an answer.
     unresponsive_groups: VecSet<GroupId>,
     /// Whether another group has gone down since the commands in flight last checked for outages.
@@ -24,7 +24,7 @@ impl Outages {
     /// Whether no group seems down.
     #[inline]
     pub(crate) const fn is_empty(&self) -> bool {
-        self.down_in_view.is_empty() && self.unresponsive_groups.is_empty()
+        self.groups_seen_as_down.is_empty() && self.unresponsive_groups.is_empty()
     }
 
     #[inline]
@@ -33,10 +33,10 @@ impl Outages {
     }
 
     fn is_down(&self, group: GroupId) -> bool {
-        self.down_in_view.contains(&group) || self.unresponsive_groups.contains(&group)
+        self.groups_seen_as_down.contains(&group) || self.unresponsive_groups.contains(&group)
     }
 
-    pub(crate) fn update_view(&mut self, view: &TopologyView) {
+    pub(crate) fn update_topology(&mut self, view: &TopologyView) {
         self.unresponsive_groups.retain(|&group| view.map.group(group).is_some());
         let mut reported = VecSet::new();
         let groups = if view.has_node_down() { &view.map.groups[..] } else { &[] };
@@ -44,10 +44,10 @@ impl Outages {
             self.has_new_outage |= !self.is_down(group);
             reported.insert(group);
         }
-        self.down_in_view = reported;
+        self.groups_seen_as_down = reported;
     }
 
-    /// Learns from a call's outcome whether its group answers. `slot`: where the call was sent, if that is known.
+    /// Marks a group as responsive or not, from a request's outcome. `slot` is the request's destination, if known.
     #[inline]
     pub(crate) fn record(
         &mut self,
@@ -55,13 +55,12 @@ impl Outages {
         slot: Option<Slot>,
         outcome: &Outcome<'_>,
     ) {
+        use Rejection::{NoLeader, TimedOut, Unreachable};
         match outcome {
             Outcome::Applied(applied) if !self.unresponsive_groups.is_empty() => {
                 self.unresponsive_groups.remove(&applied.place.group);
             }
-            Outcome::Rejected(
-                Rejection::Unreachable | Rejection::NoLeader | Rejection::TimedOut,
-            )
+            Outcome::Rejected(Unreachable | NoLeader | TimedOut)
             | Outcome::Unknown(Doubt::TimedOut) => {
                 let Some(slot) = slot else { return };
                 let group = view.group_of(slot);

@@ -17,7 +17,7 @@ pub(crate) enum Parameter {
     /// The maximum number of clients of the node (`maxclients`).
     ClientsMax,
     /// The seconds after which an idle client is closed (`timeout`); 0: never.
-    IdleSeconds,
+    ClientIdleSeconds,
     /// The maximum size in bytes of an argument (`proto-max-bulk-len`).
     ArgumentBytesMax,
     /// The maximum size in bytes of a command, a transaction or a buffered pipeline (`client-query-buffer-limit`).
@@ -42,10 +42,10 @@ pub(crate) enum Parameter {
 
 const PARAMETER_COUNT: usize = Parameter::PubSubSoftSeconds as usize + 1;
 
-/// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `SIZE_LIMIT_MIN` is Redis' lower bound of both.
+/// The upper bounds of `proto-max-bulk-len` and `client-query-buffer-limit`. `REQUEST_SIZE_LIMIT_MIN` is Redis' lower bound of both.
 pub(crate) const BULK_LEN_MAX: i64 = (LONG_VALUE_MAX as u64).cast_signed();
 pub(crate) const QUERY_BUFFER_MAX: i64 = (LONG_CALL_MAX as u64).cast_signed();
-pub(crate) const SIZE_LIMIT_MIN: i64 = 1 << 20;
+pub(crate) const REQUEST_SIZE_LIMIT_MIN: i64 = 1 << 20;
 
 /// Redis' names for how much is logged, from most to least.
 pub(crate) const LOG_LEVELS: [&str; 5] = ["debug", "verbose", "notice", "warning", "nothing"];
@@ -115,31 +115,31 @@ pub(crate) struct ChangeTime(pub(crate) Time, pub(crate) u16);
 pub(crate) struct ParameterChange {
     pub(crate) parameter: Parameter,
     pub(crate) value: i64,
-    pub(crate) stamp: ChangeTime,
+    pub(crate) changed_at: ChangeTime,
     /// A client has set the value on this node, and the cluster has not stored it.
-    pub(crate) is_local: bool,
+    pub(crate) is_node_local: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Parameters {
+pub(crate) struct NodeParameters {
     values: [i64; PARAMETER_COUNT],
     /// The stamp of the change that each value comes from.
     changed_at: [ChangeTime; PARAMETER_COUNT],
-    is_local: [bool; PARAMETER_COUNT],
+    is_node_local: [bool; PARAMETER_COUNT],
 }
 
-impl Default for Parameters {
+impl Default for NodeParameters {
     fn default() -> Self {
         let mut values = [0; PARAMETER_COUNT];
         for &(parameter, value) in DEFAULTS {
             values[parameter as usize] = value;
         }
         let changed_at = [ChangeTime(Time(0), 0); PARAMETER_COUNT];
-        Self { values, changed_at, is_local: [false; PARAMETER_COUNT] }
+        Self { values, changed_at, is_node_local: [false; PARAMETER_COUNT] }
     }
 }
 
-impl Parameters {
+impl NodeParameters {
     pub(crate) const fn get(&self, parameter: Parameter) -> i64 {
         self.values[parameter as usize]
     }
@@ -154,8 +154,8 @@ impl Parameters {
     }
 
     /// Whether a client has set the parameter on this node, and the cluster has not stored that value.
-    pub(crate) const fn is_local(&self, parameter: Parameter) -> bool {
-        self.is_local[parameter as usize]
+    pub(crate) const fn is_node_local(&self, parameter: Parameter) -> bool {
+        self.is_node_local[parameter as usize]
     }
 
     /// Whether `CONFIG SET` has changed the parameter, here or for the cluster.
@@ -165,16 +165,16 @@ impl Parameters {
 
     /// Sets the value that holds until `CONFIG SET` changes it.
     pub(crate) fn set_initial(&mut self, parameter: Parameter, value: i64) {
-        let stamp = ChangeTime(Time(0), 0);
-        self.apply_change(ParameterChange { parameter, value, stamp, is_local: false });
+        let changed_at = ChangeTime(Time(0), 0);
+        self.apply_change(ParameterChange { parameter, value, changed_at, is_node_local: false });
     }
 
     /// Applies a change, unless a later one was applied already.
     pub(crate) fn apply_change(&mut self, change: ParameterChange) {
         let at = change.parameter as usize;
-        if change.stamp >= self.changed_at[at] {
-            (self.values[at], self.changed_at[at]) = (change.value, change.stamp);
-            self.is_local[at] = change.is_local;
+        if change.changed_at >= self.changed_at[at] {
+            (self.values[at], self.changed_at[at]) = (change.value, change.changed_at);
+            self.is_node_local[at] = change.is_node_local;
         }
     }
 }
@@ -188,23 +188,23 @@ mod tests {
         let change = |value, time, core| ParameterChange {
             parameter: Parameter::ClientsMax,
             value,
-            stamp: ChangeTime(Time(time), core),
-            is_local: true,
+            changed_at: ChangeTime(Time(time), core),
+            is_node_local: true,
         };
         let changes = [change(1, 5, 0), change(2, 5, 1), change(3, 4, 7)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0], [1, 0, 2]] {
-            let mut parameters = Parameters::default();
+            let mut parameters = NodeParameters::default();
             for at in order {
                 parameters.apply_change(changes[at]);
             }
             assert_eq!(parameters.get(Parameter::ClientsMax), 2, "{order:?}");
-            assert_eq!(parameters.get(Parameter::IdleSeconds), 0);
+            assert_eq!(parameters.get(Parameter::ClientIdleSeconds), 0);
         }
     }
 
     #[test]
     fn default_limits_match_redis() {
-        let parameters = Parameters::default();
+        let parameters = NodeParameters::default();
         let limits =
             ClientClass::ALL.map(|class| class.limits().map(|limit| parameters.get(limit)));
         let expected = [[0; 3], [268_435_456, 67_108_864, 60], [33_554_432, 8_388_608, 60]];

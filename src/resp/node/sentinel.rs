@@ -11,7 +11,7 @@ pub(crate) const NO_PASSWORD_SETTING: &str = "sentinel-without-password";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SentinelEvent {
-    /// The node's clients should switch to the master.
+    /// `+switch-master`: the clients of a node should reconnect to the node that is now reported as master.
     Failover,
     NewReplica,
     Down,

@@ -14,13 +14,13 @@ pub struct Settings {
     /// The number of this core.
     pub core: u16,
     /// How many cores the node has.
-    pub smp: u16,
-    /// Where other nodes' native clients reach this node, as the shard map has it.
+    pub core_count: u16,
+    /// This node's native-protocol address in the shard map, to which other nodes connect as clients.
     pub client_address: String,
     /// The addresses on which the node listens for Redis clients.
     pub listeners: Vec<SocketAddr>,
     /// Whether the `listeners` forward commands on slots that are led elsewhere, instead of answering `MOVED`.
-    pub proxies: bool,
+    pub proxies_commands: bool,
     /// The timeout of a command, after which its client is told that the outcome is unknown. It starts anew whenever the
     /// command's group says that it is busy with long calls.
     pub command_timeout: Micros,
@@ -28,8 +28,8 @@ pub struct Settings {
     pub seed: u64,
     /// When the node started.
     pub started_at: Time,
-    /// Microseconds since 1970 at the node's time zero: what its wall clock says at the start.
-    pub wall_offset: u64,
+    /// The Unix time, in microseconds, at which the node's monotonic clock read zero, by its wall clock at startup.
+    pub wall_clock_offset_us: u64,
     /// The most bytes of state that the node may hold (`--memory`).
     pub memory_max: u64,
     /// The ID of the node's process.

@@ -12,19 +12,19 @@ use sunstar_placement::ShardMap;
 pub struct NodeView {
     /// Where Redis clients reach the node: `host:port`, with commas between several; `None`: nowhere, or not known yet.
     pub resp_address: Option<String>,
-    /// The addresses of the node's plain listeners, which serve every key, in the form of `resp_address`.
+    /// The node's addresses for non-cluster Redis clients, at which it serves every key. Formatted like `resp_address`.
     pub plain_address: Option<String>,
     /// The failure detector reaches the node, or it is this node.
     pub is_up: bool,
     /// When `is_up` last changed.
-    pub since: Time,
+    pub up_changed_at: Time,
 }
 
 /// The keys, memory, disk and CPU time of this node, or of one of its cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeStats {
     /// The number of keys in the groups that are led here.
-    pub keys: u64,
+    pub key_count: u64,
     /// How many of `keys` have an expiry.
     pub expiring_keys: u64,
     /// The numbers of keys and of expiring keys by database, for databases 1 and up.
@@ -36,17 +36,17 @@ pub struct NodeStats {
     /// How many keys were evicted since the start, in groups that were led here at the time.
     pub evicted_keys: u64,
     /// The number of keys in all groups that have a replica here.
-    pub replica_keys: u64,
+    pub locally_stored_key_count: u64,
     /// The bytes of memory that the replicas' state takes.
-    pub state_bytes: u64,
-    /// The part of `state_bytes` that is working memory.
-    pub working_bytes: u64,
+    pub state_machine_bytes: u64,
+    /// The part of `state_machine_bytes` that is working memory.
+    pub working_memory_bytes: u64,
     /// How many cores refuse writes because the disk is full.
     pub disk_full_cores: u64,
     /// Bytes of log on the disk that are in use.
     pub log_bytes: u64,
     /// How many keys of slots that have moved away are not freed yet.
-    pub unreclaimed_keys: u64,
+    pub unfreed_key_count: u64,
     /// The resident memory of the process, in bytes.
     pub resident_bytes: u64,
     /// The CPU time of the process in user mode.
@@ -59,17 +59,17 @@ impl NodeStats {
     /// Adds another core's statistics, except the process-wide ones: resident memory and CPU time.
     pub(crate) fn add(&mut self, other: &Self) {
         for (own, other) in [
-            (&mut self.keys, other.keys),
+            (&mut self.key_count, other.key_count),
             (&mut self.expiring_keys, other.expiring_keys),
             (&mut self.ttl_sum_ms, other.ttl_sum_ms),
             (&mut self.expired_keys, other.expired_keys),
             (&mut self.evicted_keys, other.evicted_keys),
-            (&mut self.replica_keys, other.replica_keys),
-            (&mut self.state_bytes, other.state_bytes),
-            (&mut self.working_bytes, other.working_bytes),
+            (&mut self.locally_stored_key_count, other.locally_stored_key_count),
+            (&mut self.state_machine_bytes, other.state_machine_bytes),
+            (&mut self.working_memory_bytes, other.working_memory_bytes),
             (&mut self.disk_full_cores, other.disk_full_cores),
             (&mut self.log_bytes, other.log_bytes),
-            (&mut self.unreclaimed_keys, other.unreclaimed_keys),
+            (&mut self.unfreed_key_count, other.unfreed_key_count),
         ] {
             *own = own.saturating_add(other);
         }
@@ -102,7 +102,7 @@ impl TopologyView {
         self.lacks_quorum(self.group_of(slot))
     }
 
-    /// Whether a majority of a group's members is down, or one is and no leader is known.
+    /// Whether a group seems down: it has no live majority, or it has a dead member and no known leader.
     pub(crate) fn lacks_quorum(&self, group: GroupId) -> bool {
         let members = self.members(group);
         let down = self.count_nodes_down(members);
@@ -181,8 +181,8 @@ impl TopologyView {
         2 * down > self.map.nodes.len() && self.is_in_minority()
     }
 
-    /// Whether this node reaches no majority of any group that has slots. `trusts_leaders`: a group with a known leader
-    /// counts as reached, because its voters may differ from the map's members.
+    /// Whether every group that owns slots has lost its quorum, as seen from this node. With `trusts_leaders`, a known
+    /// leader proves a quorum, because the actual voters may differ from those in the shard map.
     pub(crate) fn reaches_no_quorum(&self, trusts_leaders: bool) -> bool {
         let is_lost = |group| {
             let members = self.members(group);
@@ -201,8 +201,8 @@ impl TopologyView {
         host_and_port(self.nodes.get(&node)?.resp_address.as_deref()?, listener)
     }
 
-    /// The host and port of a node's plain listener at this position, or of its first one if the node has fewer.
-    pub(crate) fn standalone_address(&self, node: NodeId, position: usize) -> Option<(&str, u16)> {
+    /// Returns a node's address number `position` for non-cluster Redis clients, or its first one if it has fewer.
+    pub(crate) fn plain_address(&self, node: NodeId, position: usize) -> Option<(&str, u16)> {
         host_and_port(self.nodes.get(&node)?.plain_address.as_deref()?, position)
     }
 

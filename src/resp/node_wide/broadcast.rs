@@ -21,13 +21,13 @@ use crate::context::{Context, CoreQuery, CoreReply, MessageBody, Output};
 /// This core's broadcasts, and the requests that it has received from other cores.
 #[derive(Debug, Default)]
 pub(crate) struct Broadcasts {
-    /// The requests from other cores, each with its core's number and its ticket.
+    /// The requests from other cores, as (sending core, request ID, request).
     pub(crate) incoming_requests: VecDeque<(u16, u64, CoreQuery)>,
     /// The broadcasts that are not sent yet.
     pub(crate) unsent: VecDeque<Broadcast>,
     /// The broadcasts that wait for responses, by ticket.
     in_flight: BTreeMap<u64, Broadcast>,
-    last_ticket: u64,
+    last_request_id: u64,
 }
 
 pub(crate) type ReplyFn = Box<dyn FnOnce(&Context, Vec<CoreReply>, &mut Writer<'_>)>;
@@ -36,10 +36,10 @@ pub(crate) type ReplyFn = Box<dyn FnOnce(&Context, Vec<CoreReply>, &mut Writer<'
 pub(crate) struct Broadcast {
     pub(crate) reply: DeferredReply,
     pub(crate) request: CoreQuery,
-    /// The request to broadcast next, if this one is an edit of the ACL users and succeeds.
+    /// For an edit of the ACL users: a follow-up request, which is sent to all cores if the edit succeeds.
     pub(crate) next: Option<CoreQuery>,
     pub(crate) replies: Vec<CoreReply>,
-    /// The merged response of all gateways of the cluster, if they were queried first.
+    /// The combined responses from the whole cluster, if the command asked all nodes before asking this node's cores.
     pub(crate) merged: Option<PubSubReply>,
     pub(crate) reply_fn: ReplyFn,
 }
@@ -69,20 +69,19 @@ impl Broadcasts {
 
     /// Sends the next queued request. Returns it with its ticket, if this core has to execute it too.
     pub(crate) fn send_next(&mut self, cx: &mut Context) -> Option<(u64, CoreQuery)> {
+        use CoreQuery::{EditUsers, ExportRdb};
         let broadcast = self.unsent.pop_front()?;
-        self.last_ticket += 1;
-        let (ticket, query) = (self.last_ticket, broadcast.request.clone());
-        self.in_flight.insert(ticket, broadcast);
+        self.last_request_id += 1;
+        let (request_id, query) = (self.last_request_id, broadcast.request.clone());
+        self.in_flight.insert(request_id, broadcast);
         match query {
-            CoreQuery::EditUsers(request) => cx.outbox.emit(Output::EditUsers { ticket, request }),
-            CoreQuery::ExportRdb(connection) => {
-                cx.outbox.emit(Output::ExportRdb { ticket, connection });
-            }
+            EditUsers(request) => cx.outbox.emit(Output::EditUsers { request_id, request }),
+            ExportRdb(connection) => cx.outbox.emit(Output::ExportRdb { request_id, connection }),
             _ => {
                 for core in cx.other_cores() {
-                    cx.send_to(core, MessageBody::Request { ticket, request: query.clone() });
+                    cx.send_to(core, MessageBody::Request { request_id, request: query.clone() });
                 }
-                return Some((ticket, query));
+                return Some((request_id, query));
             }
         }
         None

@@ -40,7 +40,7 @@ impl Monitors {
     }
 
     pub(crate) fn begin_monitor(&mut self, cx: &mut Context, state: &mut Connection) {
-        if !std::mem::replace(&mut state.modes.is_monitor, true) {
+        if !std::mem::replace(&mut state.client_modes.is_monitor, true) {
             self.local_clients.push(state.id);
             if self.local_clients.len() == 1 {
                 announce_monitors(cx, true);
@@ -75,7 +75,7 @@ impl Monitors {
     fn show_redacted(&mut self, cx: &Context, state: &Connection, id: Id, args: Args<'_>) {
         let redacted = |at| if is_secret(id, args, at) { b"(redacted)" } else { args.at(at) };
         let arguments: Vec<&[u8]> = (0..args.len()).map(redacted).collect();
-        self.write_line(cx, state.modes.database, &state.client.address, &arguments);
+        self.write_line(cx, state.client_modes.database, &state.client.address, &arguments);
     }
 
     /// Writes the `MONITOR` line for a command that a script has run.
@@ -130,7 +130,7 @@ impl Monitors {
         for &connection in &self.local_clients {
             if let Some(state) = cx.connections.get_mut(connection) {
                 state.replies.out.extend_from_slice(lines);
-                cx.outbox.to_flush.push(connection);
+                cx.outbox.connections_to_flush.push(connection);
             }
         }
     }
@@ -138,7 +138,7 @@ impl Monitors {
 
 fn announce_monitors(cx: &mut Context, listens: bool) {
     for core in cx.other_cores() {
-        cx.send_to(core, MessageBody::HasMonitors(listens));
+        cx.send_to(core, MessageBody::HasMonitorClients(listens));
     }
 }
 

@@ -18,16 +18,16 @@ const MASTER_NAMES_MAX: usize = 256;
 
 /// How long the cluster topology must be stable before Sentinel announces it. The delay is needed because a node that
 /// is being partitioned loses its peers one by one.
-const VIEW_SETTLE_TIME: Micros = Micros::from_millis(500);
+const TOPOLOGY_ANNOUNCE_DELAY: Micros = Micros::from_millis(500);
 
-/// The maximum number of `VIEW_SETTLE_TIME` periods to wait for the largest group to elect a leader, which it may never do.
+/// The maximum number of `TOPOLOGY_ANNOUNCE_DELAY` periods to wait for the largest group to elect a leader, which it may never do.
 const ANNOUNCE_DELAYS_MAX: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sentinel {
     /// The names of masters that clients of the cluster have asked about.
     pub(crate) master_names: BTreeSet<String>,
-    /// The nodes that were seen with a plain listener.
+    /// The nodes known to have a port for plain (non-cluster) Redis clients.
     nodes: BTreeMap<NodeId, MonitoredNode>,
     /// The master at the last announcement.
     announced_master: Option<NodeId>,
@@ -39,7 +39,7 @@ pub(crate) struct Sentinel {
 
 #[derive(Debug)]
 struct MonitoredNode {
-    /// The addresses of the node's plain listeners, which the view may forget when the node is down.
+    /// The node's addresses for standalone Redis clients, saved because the topology may omit them once it is down.
     addresses: String,
     announced_status: NodeStatus,
 }
@@ -54,21 +54,21 @@ enum NodeStatus {
 /// The changes that the Sentinel announces to its subscribers.
 #[derive(Debug)]
 pub(crate) struct Announcement {
-    pub(crate) master: NodeId,
+    pub(crate) master_node: NodeId,
     /// The Sentinel events to publish, such as a node going down, each with that node's addresses.
-    pub(crate) events: Vec<(SentinelEvent, String)>,
+    pub(crate) sentinel_events: Vec<(SentinelEvent, String)>,
     /// Whether a node has come up, which may not know the master names yet.
-    pub(crate) has_new_node: bool,
+    pub(crate) has_node_come_up: bool,
 }
 
 /// Returns the node that Sentinel clients are sent to, or `None` if this node cannot determine one.
 pub(crate) fn choose_master(cx: &Context) -> Option<NodeId> {
-    let view = &cx.view;
+    let view = &cx.topology;
     let can_serve = |&node: &NodeId| {
-        live_standalone_nodes(view).any(|it| it.0 == node)
+        live_plain_listener_nodes(view).any(|it| it.0 == node)
             && (node != view.node || cx.health.loading.is_none() && !cx.is_stopping)
     };
-    // During an election, prefer this node, because any other may be the one that has just failed.
+    // If no leader is known, name this node as master, because any other may be the one that has just failed.
     let first = view.largest_group_leader().unwrap_or(view.node);
     let mut candidates = [first].into_iter().chain(view.nodes.keys().copied());
     candidates.find(can_serve).filter(|_| cx.has_majority())
@@ -79,8 +79,8 @@ pub(crate) fn reported_master(cx: &Context, listener: Listener) -> Option<(&str,
     if !listener.redis_mode.proxies() || !cx.is_setting_enabled(REPLICA_ROLE_SETTING) {
         return None;
     }
-    let master = choose_master(cx).filter(|&master| master != cx.view.node)?;
-    cx.view.standalone_address(master, cx.listeners.standalone_index(listener))
+    let master = choose_master(cx).filter(|&master| master != cx.topology.node)?;
+    cx.topology.plain_address(master, cx.listeners.plain_listener_index(listener))
 }
 
 impl Sentinel {
@@ -91,15 +91,15 @@ impl Sentinel {
             && self.master_names.insert(name.to_owned())
     }
 
-    /// Compares the current view with the `new` one that replaces it, and schedules an announcement if they differ.
-    pub(crate) fn update_view(&mut self, cx: &Context, new: &TopologyView) {
-        let old = &cx.view;
-        let have_nodes_changed = !live_standalone_nodes(old).eq(live_standalone_nodes(new));
+    /// Schedules a Sentinel announcement if the live nodes, the leaders or the shard map differ in the `new` view.
+    pub(crate) fn update_topology(&mut self, cx: &Context, new: &TopologyView) {
+        let old = &cx.topology;
+        let have_nodes_changed = !live_plain_listener_nodes(old).eq(live_plain_listener_nodes(new));
         if !have_nodes_changed && old.leaders == new.leaders && old.map.epoch == new.map.epoch {
             return;
         }
         for (view, announced_status) in [(old, NodeStatus::Up), (new, NodeStatus::Unannounced)] {
-            for (node, addresses) in live_standalone_nodes(view) {
+            for (node, addresses) in live_plain_listener_nodes(view) {
                 let unseen = MonitoredNode { addresses: String::new(), announced_status };
                 let known = self.nodes.entry(node).or_insert(unseen);
                 addresses.clone_into(&mut known.addresses);
@@ -110,7 +110,7 @@ impl Sentinel {
         }
         self.announced_master = self.announced_master.or_else(|| old.largest_group_leader());
         if have_nodes_changed || self.announce_at.is_none() {
-            (self.announce_at, self.announce_delays) = (Some(cx.now + VIEW_SETTLE_TIME), 0);
+            (self.announce_at, self.announce_delays) = (Some(cx.now + TOPOLOGY_ANNOUNCE_DELAY), 0);
         }
     }
 
@@ -121,26 +121,28 @@ impl Sentinel {
     /// Returns the master and node changes to publish to Sentinel clients, once the cluster topology is stable.
     pub(crate) fn take_announcement(&mut self, cx: &Context) -> Option<Announcement> {
         self.announce_at.take_if(|at| *at <= cx.now)?;
-        let view = &cx.view;
-        let is_up = |node| live_standalone_nodes(view).any(|it| it.0 == node);
-        // All nodes are to name the same master, so the announcement waits for an election.
+        let view = &cx.topology;
+        let is_up = |node| live_plain_listener_nodes(view).any(|it| it.0 == node);
+        // All nodes must announce the same master, the largest group's leader. So wait a while if it is not elected yet.
         let leader = view.largest_group_leader();
         if !cx.has_majority() || leader.is_none() && self.announce_delays < ANNOUNCE_DELAYS_MAX {
             (self.announce_at, self.announce_delays) =
-                (Some(cx.now + VIEW_SETTLE_TIME), self.announce_delays.saturating_add(1));
+                (Some(cx.now + TOPOLOGY_ANNOUNCE_DELAY), self.announce_delays.saturating_add(1));
             return None;
         }
         let live_leader = leader.filter(|&it| is_up(it));
-        let master = live_leader.or_else(|| Some(live_standalone_nodes(view).next()?.0))?;
-        let previous = self.announced_master.replace(master);
+        let master_node =
+            live_leader.or_else(|| Some(live_plain_listener_nodes(view).next()?.0))?;
+        let previous = self.announced_master.replace(master_node);
         let demoted = previous.filter(|_| cx.is_setting_enabled(REPLICA_ROLE_SETTING));
-        let mut update = Announcement { master, events: Vec::new(), has_new_node: false };
+        let mut update =
+            Announcement { master_node, sentinel_events: Vec::new(), has_node_come_up: false };
         for (&node, known) in &mut self.nodes {
             let now = if is_up(node) { NodeStatus::Up } else { NodeStatus::Down };
             let before = std::mem::replace(&mut known.announced_status, now);
-            update.has_new_node |= now == NodeStatus::Up && before != now;
+            update.has_node_come_up |= now == NodeStatus::Up && before != now;
             let events: &[SentinelEvent] = match (before, now) {
-                _ if node == master => &[],
+                _ if node == master_node => &[],
                 (NodeStatus::Down, NodeStatus::Down) => &[],
                 (_, NodeStatus::Down) => &[SentinelEvent::Failover, SentinelEvent::Down],
                 _ if demoted == Some(node) => &[SentinelEvent::Failover, SentinelEvent::NewReplica],
@@ -148,7 +150,8 @@ impl Sentinel {
                 (NodeStatus::Unannounced, _) => &[SentinelEvent::NewReplica],
                 (NodeStatus::Up, _) => &[],
             };
-            update.events.extend(events.iter().map(|&event| (event, known.addresses.clone())));
+            let events = events.iter().map(|&event| (event, known.addresses.clone()));
+            update.sentinel_events.extend(events);
         }
         self.nodes.retain(|node, _| view.nodes.contains_key(node));
         Some(update)
@@ -156,7 +159,7 @@ impl Sentinel {
 }
 
 /// The nodes that are up and have plain listeners, with the addresses of those.
-fn live_standalone_nodes(view: &TopologyView) -> impl Iterator<Item = (NodeId, &str)> {
+fn live_plain_listener_nodes(view: &TopologyView) -> impl Iterator<Item = (NodeId, &str)> {
     let up = view.nodes.iter().filter(|(_, it)| it.is_up);
     up.filter_map(|(&node, it)| Some((node, it.plain_address.as_deref()?)))
 }

@@ -11,29 +11,30 @@ use crate::planted::{PlantedBug, is_planted};
 
 /// Which slot a command uses, and whether it reads or writes there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Access {
+pub(crate) struct SlotAccess {
     pub(crate) mode: AccessMode,
     /// The slot of the command's keys; `None` if it may use keys of any slots.
     pub(crate) slot: Option<Slot>,
-    /// The slot that the command is sent to, if it starts as one request. Only then can its group order it with others.
-    pub(crate) call_slot: Option<Slot>,
+    /// The slot that the command is sent to, or `None` if it does not start as a single request. A Raft group can keep
+    /// pipelined commands in order only if each is a single request.
+    pub(crate) destination_slot: Option<Slot>,
 }
 
-impl From<AccessMode> for Access {
+impl From<AccessMode> for SlotAccess {
     fn from(mode: AccessMode) -> Self {
-        Self { mode, slot: None, call_slot: None }
+        Self { mode, slot: None, destination_slot: None }
     }
 }
 
 impl AccessMode {
     /// Returns the access of a command that uses only keys of this slot.
-    pub(crate) const fn on_slot(self, slot: Slot) -> Access {
-        Access { mode: self, slot: Some(slot), call_slot: Some(slot) }
+    pub(crate) const fn on_slot(self, slot: Slot) -> SlotAccess {
+        SlotAccess { mode: self, slot: Some(slot), destination_slot: Some(slot) }
     }
 
-    /// Returns an `Access` in this mode that covers all slots, for a command sent to the group of `target`.
-    pub(crate) const fn on_any_slot_via(self, target: Slot) -> Access {
-        Access { mode: self, slot: None, call_slot: Some(target) }
+    /// Describes a command that may use any slot in this mode, and is sent to the group that owns slot `target`.
+    pub(crate) const fn all_slots_access_sent_to(self, target: Slot) -> SlotAccess {
+        SlotAccess { mode: self, slot: None, destination_slot: Some(target) }
     }
 }
 
@@ -41,13 +42,13 @@ impl AccessMode {
 #[derive(Debug, Default)]
 pub(crate) struct AccessSet {
     read_slots: AccessedSlots,
-    logged_read_slots: AccessedSlots,
+    slots_read_via_log: AccessedSlots,
     written_slots: AccessedSlots,
     /// Whether a command that must run alone is in flight.
-    is_exclusive: bool,
+    has_exclusive_command: bool,
 }
 
-/// The slots of the commands with one access mode: one entry for each command that names its slot.
+/// The slots used by one kind of in-flight commands, such as writes. A slot is listed once per command using it.
 #[derive(Debug, Default)]
 struct AccessedSlots {
     /// The number of commands.
@@ -58,52 +59,52 @@ struct AccessedSlots {
 
 impl AccessSet {
     pub(crate) fn clear(&mut self) {
-        for slots in [&mut self.read_slots, &mut self.logged_read_slots, &mut self.written_slots] {
+        for slots in [&mut self.read_slots, &mut self.slots_read_via_log, &mut self.written_slots] {
             slots.known_slots.clear();
             (slots.command_count, slots.uses_any_slot) = (0, false);
         }
-        self.is_exclusive = false;
+        self.has_exclusive_command = false;
     }
 
-    pub(crate) const fn is_exclusive(&self) -> bool {
-        self.is_exclusive
+    pub(crate) const fn has_exclusive_command(&self) -> bool {
+        self.has_exclusive_command
     }
 
     pub(crate) const fn command_count(&self, mode: AccessMode) -> usize {
         match mode {
             AccessMode::Read => self.read_slots.command_count,
-            AccessMode::LoggedRead => self.logged_read_slots.command_count,
+            AccessMode::ReadViaLog => self.slots_read_via_log.command_count,
             AccessMode::Write => self.written_slots.command_count,
             AccessMode::Exclusive => 0,
         }
     }
 
-    /// Returns the number of commands, not counting an exclusive one.
+    /// Returns the number of reads and writes in the set. A command that must run alone is not counted.
     pub(crate) const fn len(&self) -> usize {
         self.read_count() + self.written_slots.command_count
     }
 
     /// Returns the number of reads, logged or not.
     pub(crate) const fn read_count(&self) -> usize {
-        self.read_slots.command_count + self.logged_read_slots.command_count
+        self.read_slots.command_count + self.slots_read_via_log.command_count
     }
 
     /// Whether any command reads `slot`, through the log or not.
     pub(crate) fn is_slot_read(&self, slot: Option<Slot>) -> bool {
-        self.read_slots.overlaps(slot) || self.logged_read_slots.overlaps(slot)
+        self.read_slots.overlaps(slot) || self.slots_read_via_log.overlaps(slot)
     }
 
     /// Whether a command with this slot and read/write mode conflicts with none of the commands in flight.
-    pub(crate) fn allows(&self, Access { mode, slot, .. }: Access) -> bool {
-        !self.is_exclusive
+    pub(crate) fn allows(&self, SlotAccess { mode, slot, .. }: SlotAccess) -> bool {
+        !self.has_exclusive_command
             && match mode {
                 AccessMode::Read if is_planted(PlantedBug::ReadOvertakesWrite) => true,
                 AccessMode::Read => {
-                    !self.written_slots.overlaps(slot) && !self.logged_read_slots.overlaps(slot)
+                    !self.written_slots.overlaps(slot) && !self.slots_read_via_log.overlaps(slot)
                 }
-                // A write whose slots are not known in advance may take several steps, so it has no single log position
-                // to order reads by.
-                AccessMode::LoggedRead => {
+                // This read is ordered after writes by its place in the log. That fails for a write whose slots are
+                // unknown, which may span several log entries.
+                AccessMode::ReadViaLog => {
                     !self.read_slots.overlaps(slot) && !self.written_slots.uses_any_slot
                 }
                 AccessMode::Write if slot.is_none() => self.read_count() == 0,
@@ -112,12 +113,12 @@ impl AccessSet {
             }
     }
 
-    pub(crate) fn add(&mut self, Access { mode, slot, .. }: Access) {
+    pub(crate) fn add(&mut self, SlotAccess { mode, slot, .. }: SlotAccess) {
         let slots = match mode {
             AccessMode::Read => &mut self.read_slots,
-            AccessMode::LoggedRead => &mut self.logged_read_slots,
+            AccessMode::ReadViaLog => &mut self.slots_read_via_log,
             AccessMode::Write => &mut self.written_slots,
-            AccessMode::Exclusive => return self.is_exclusive = true,
+            AccessMode::Exclusive => return self.has_exclusive_command = true,
         };
         slots.command_count += 1;
         match slot {
@@ -138,8 +139,8 @@ impl AccessedSlots {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AccessMode {
     Read,
-    /// A read that goes through the log with the writes, and so keeps its order among them (`logged_reads`).
-    LoggedRead,
+    /// A read that goes through the log with the writes, and so keeps its order among them (`connection/logged_reads.rs`).
+    ReadViaLog,
     Write,
     /// The command must run alone: it concerns the whole node or keyspace, or takes several round trips.
     Exclusive,
@@ -147,21 +148,21 @@ pub(crate) enum AccessMode {
 
 #[cfg(test)]
 mod tests {
-    use super::AccessMode::{Exclusive, LoggedRead, Read, Write};
+    use super::AccessMode::{Exclusive, Read, ReadViaLog, Write};
     use super::*;
 
     #[test]
-    fn logged_reads_join_only_writes_of_a_named_slot() {
+    fn reads_via_the_log_overlap_only_writes_with_a_known_slot() {
         let slot = Slot::of_key(b"a");
         let mut reached = AccessSet::default();
-        reached.add(LoggedRead.on_slot(slot));
-        assert!(reached.allows(Write.on_slot(slot)) && reached.allows(LoggedRead.on_slot(slot)));
+        reached.add(ReadViaLog.on_slot(slot));
+        assert!(reached.allows(Write.on_slot(slot)) && reached.allows(ReadViaLog.on_slot(slot)));
         assert!(!reached.allows(Read.on_slot(slot)), "it could return an older value");
         assert!(!reached.allows(Write.into()));
         for first in [Write.into(), Read.on_slot(slot)] {
             reached.clear();
             reached.add(first);
-            assert!(!reached.allows(LoggedRead.on_slot(slot)), "{first:?}");
+            assert!(!reached.allows(ReadViaLog.on_slot(slot)), "{first:?}");
         }
     }
 
@@ -180,6 +181,6 @@ mod tests {
         assert!(!reached.allows(Write.on_slot(one)) && reached.allows(Read.on_slot(one)));
         reached.clear();
         reached.add(Exclusive.into());
-        assert!(reached.is_exclusive() && !reached.allows(Read.on_slot(one)));
+        assert!(reached.has_exclusive_command() && !reached.allows(Read.on_slot(one)));
     }
 }

@@ -21,17 +21,18 @@ mod transaction;
 mod watch;
 mod work;
 
-pub(crate) use access_set::{Access, AccessMode, AccessSet};
+pub(crate) use access_set::{AccessMode, AccessSet, SlotAccess};
 pub(crate) use planner::{CALL_OVERHEAD_MAX, PlanContext, plan_route};
-pub(crate) use policy::{CrossGroupPolicy, OrderScope, RoutingPolicy};
+pub(crate) use policy::{CrossGroupPolicy, PipelineOrderScope, RoutingPolicy};
 pub(crate) use reply::ExecReply;
 pub(crate) use route::{
-    BatchRouting, BlockingLocation, CallKind, CommitSharing, Plan, ReadValidation, Route,
+    BatchRouting, BlockingWaitLocation, CommitSharing, OneGroupCallKind, Plan,
+    ReadConsistencyCheck, Route,
 };
-pub(crate) use sources::{ScriptSource, ScriptSources, hash_prefix_of};
-pub(crate) use split::{ABORTED, SplitCommand};
-pub(crate) use steps::{BatchingInfo, Request, Step, Steps};
+pub(crate) use sources::{ScriptSource, ScriptSources, encode_script_hashes};
+pub(crate) use split::{ABORTED_REPLY, SplitCommand};
+pub(crate) use steps::{CommitBatchingInfo, StepId, StepRequest, Steps};
 pub(crate) use summary::{CommandSummary, Traits, block_timeout, is_one_slot};
-pub(crate) use transaction::{ExecCall, ExecProgress, MultiState, Transaction};
+pub(crate) use transaction::{ExecCallState, ExecProgress, MultiState, Transaction};
 pub(crate) use watch::{WATCHED_BYTES_MAX, WatchedKey, Watchlist};
 pub(crate) use work::OwnedCommand;

@@ -1,4 +1,4 @@
-//! The operator's policy for cross-group commands, and the pipeline ordering that follows from it.
+//! The settings for commands whose keys are in several groups, and how strictly pipelines then keep their order.
 
 use sunstar_base::Rules;
 
@@ -7,30 +7,32 @@ use crate::node::RedisMode;
 /// The settings `cross-group` and `pipeline-order`, as far as the cluster's version allows them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoutingPolicy {
-    /// The setting `cross-group`. The driver sets it, because a node that has just started may not know the version yet.
+    /// The `cross-group` setting in effect. It depends on the cluster version, so the I/O layer sets it once that is known.
     pub(crate) cross_group: CrossGroupPolicy,
     /// Whether pipelined commands also keep their order between slots, if cross-group commands are atomic.
-    pub(crate) orders_pipelines: bool,
+    pub(crate) keeps_pipeline_order: bool,
 }
 
 /// How a non-cluster client's commands on keys of several groups are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CrossGroupPolicy {
     Atomic,
-    Split,
+    SplitBySlot,
     Refuse,
 }
 
-/// The scope within which pipelined commands stay ordered if sent at once. Beyond it, they must lock their keys.
+/// Where pipelined commands keep their order without locks: within one slot or one group. A pipeline that spans more
+/// must lock its keys first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum OrderScope {
+pub(crate) enum PipelineOrderScope {
     /// No order is kept between slots, as in Redis Cluster, so all commands are sent at once.
     #[default]
     None,
-    /// Commands for one group keep their order, because the group stops at the first that it cannot run.
-    Group,
-    /// Only commands for one slot keep their order, because groups of cluster version 4 continue past a blocked command.
-    Slot,
+    /// Pipelined commands for one group stay in order: if the group cannot run one yet, it runs none after it.
+    WithinGroup,
+    /// Pipelined commands keep their order only within a slot. In cluster version 4, a group runs later commands even
+    /// while an earlier one is blocked, so it cannot keep the order across slots.
+    WithinSlot,
 }
 
 impl RoutingPolicy {
@@ -42,13 +44,18 @@ impl RoutingPolicy {
 
     /// Returns how pipelines are ordered on a listener in this `mode`, given the number of groups.
     #[inline]
-    pub(crate) const fn ordering(self, mode: RedisMode, rules: Rules, groups: usize) -> OrderScope {
-        if !(self.orders_pipelines && self.is_atomic(mode)) {
-            OrderScope::None
+    pub(crate) const fn pipeline_order_scope(
+        self,
+        mode: RedisMode,
+        rules: Rules,
+        groups: usize,
+    ) -> PipelineOrderScope {
+        if !(self.keeps_pipeline_order && self.is_atomic(mode)) {
+            PipelineOrderScope::None
         } else if rules.stops_chains() || groups == 1 {
-            OrderScope::Group
+            PipelineOrderScope::WithinGroup
         } else {
-            OrderScope::Slot
+            PipelineOrderScope::WithinSlot
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The sources of the scripts that a call names by hash. They precede it, each once (`schema/scripts.md`), and the client
-//! core sends them only to a group that lacks them.
+//! The Lua source of the scripts that a request refers to by hash. Each is encoded once, in front of the request
+//! (`schema/scripts.md`), and is actually sent only to a group that does not have it yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -24,9 +24,9 @@ pub(crate) struct ScriptSources {
     /// Each script's source, by the index of the command that runs it.
     by_command: BTreeMap<usize, Rc<ScriptSource>>,
     hashes: BTreeSet<Name>,
-    /// The total bytes of the distinct script sources; `bytes_with_repeats` counts each as often as it is used.
+    /// The total bytes of the distinct script sources; `bytes_including_duplicates` counts each as often as it is used.
     bytes: usize,
-    bytes_with_repeats: usize,
+    bytes_including_duplicates: usize,
 }
 
 impl ScriptSource {
@@ -36,7 +36,7 @@ impl ScriptSource {
         Rc::new(Self { name, text: text.into(), hash_prefix })
     }
 
-    /// Returns the request prefix that names this script by hash. The text goes to the embedded client separately.
+    /// Returns the bytes to put before a request to refer to this script by hash. They do not include its source.
     pub(crate) fn hash_prefix(&self) -> &[u8] {
         &self.hash_prefix
     }
@@ -51,7 +51,7 @@ impl ScriptSources {
     pub(crate) fn add(&mut self, command: usize, source: Rc<ScriptSource>) {
         let size = source.bytes();
         self.bytes += if self.hashes.insert(source.name) { size } else { 0 };
-        self.bytes_with_repeats += size;
+        self.bytes_including_duplicates += size;
         self.by_command.insert(command, source);
     }
 
@@ -63,41 +63,45 @@ impl ScriptSources {
         }
     }
 
-    /// An upper bound on the size in bytes of [`Self::call_prefix`].
+    /// An upper bound on the size in bytes of [`Self::encode_as_call_prefix`].
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Returns the total bytes of script source code if each command is sent separately, with its own copy.
-    pub(crate) const fn bytes_with_repeats(&self) -> usize {
-        self.bytes_with_repeats
+    pub(crate) const fn bytes_including_duplicates(&self) -> usize {
+        self.bytes_including_duplicates
     }
 
     /// Returns the request prefix that carries the script sources of all commands.
-    pub(crate) fn call_prefix(&self) -> Vec<u8> {
-        call_prefix_of(self.by_command.values().map(Rc::as_ref))
+    pub(crate) fn encode_as_call_prefix(&self) -> Vec<u8> {
+        encode_script_sources(self.by_command.values().map(Rc::as_ref))
     }
 
-    /// Returns the script sources without duplicates, in the order of [`Self::call_prefix`].
-    pub(crate) fn distinct(&self) -> Vec<Rc<ScriptSource>> {
+    /// Returns the script sources without duplicates, in the order of [`Self::encode_as_call_prefix`].
+    pub(crate) fn unique_sources(&self) -> Vec<Rc<ScriptSource>> {
         let by_name: BTreeMap<_, _> = self.by_command.values().map(|it| (&it.name, it)).collect();
         by_name.into_values().cloned().collect()
     }
 
     /// Returns the request prefix that carries the script sources of only these commands.
-    pub(crate) fn call_prefix_for(&self, commands: impl Iterator<Item = usize>) -> Vec<u8> {
-        call_prefix_of(commands.filter_map(|command| self.by_command.get(&command)).map(Rc::as_ref))
+    pub(crate) fn encode_sources_for_commands(
+        &self,
+        commands: impl Iterator<Item = usize>,
+    ) -> Vec<u8> {
+        let sources = commands.filter_map(|command| self.by_command.get(&command));
+        encode_script_sources(sources.map(Rc::as_ref))
     }
 }
 
-/// Returns the request prefix that names these scripts by hash. Their texts go to the embedded client separately.
-pub(crate) fn hash_prefix_of(scripts: &[Rc<ScriptSource>]) -> Vec<u8> {
+/// Returns a request prefix that lists only the hashes of `scripts`. Their source texts are passed on separately.
+pub(crate) fn encode_script_hashes(scripts: &[Rc<ScriptSource>]) -> Vec<u8> {
     let mut head = Vec::new();
     sources::write(scripts.iter().map(|it| (&it.name, &[][..])), &mut head);
     head
 }
 
-fn call_prefix_of<'a>(named: impl IntoIterator<Item = &'a ScriptSource>) -> Vec<u8> {
+fn encode_script_sources<'a>(named: impl IntoIterator<Item = &'a ScriptSource>) -> Vec<u8> {
     let distinct: BTreeMap<_, _> = named.into_iter().map(|it| (&it.name, &it.text[..])).collect();
     let mut head = Vec::new();
     if !distinct.is_empty() {

@@ -9,11 +9,11 @@ use crate::protocol::Args;
 /// Roughly how many bytes of a split command's parts are in flight at once. Each part has a full timeout of its own.
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 
-/// The fixed cost in bytes that each per-slot call of a split command counts against the in-flight limit.
-pub(super) const SLOT_CALL_OVERHEAD: usize = 1 << 10;
+/// When a command is split by slot, each part counts this many extra bytes against the limit on bytes in flight.
+pub(super) const SLOT_CALL_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// The maximum bytes of `MSETEX` options that are repeated for each slot. Any single TTL option fits.
-const OPTION_BYTES_MAX: usize = 128;
+/// The size limit of `MSETEX` options, which are copied into each slot's request. Any single TTL option fits.
+const MSETEX_OPTION_BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandSummary<'a> {
@@ -46,19 +46,18 @@ bitflags::bitflags! {
         const BLOCKS = 1 << 7;
         /// The command is a blocking pop that has only keys and a timeout, such as `BLPOP`.
         const PLAIN_POP = 1 << 8;
-        /// The command is already blocked at the gateway. Restarting it in one group would reset its timeout and `$`
-        /// stream IDs.
+        /// A blocking command that already waits at the gateway. Handing it to a group would reset its timeout and `$` IDs.
         const RESUMED = 1 << 9;
         /// The request is one non-blocking attempt of a blocking command, which keeps waiting if the attempt finds nothing.
         const TRY = 1 << 10;
-        /// The request retries a woken blocking command. Keys may be reserved for its client, which only the slot that
-        /// decides the transaction can identify.
+        /// The request is the retry of a blocking command, such as `BLPOP`, that was woken. A key may be reserved for
+        /// the woken client, and only the slot that decides the transaction's commit can recognize that client.
         const WOKEN = 1 << 11;
         /// The request is a transaction: the commands queued between `MULTI` and `EXEC`.
         const TRANSACTION = 1 << 12;
         /// The transaction has watched keys.
         const WATCHES = 1 << 13;
-        /// The command is wrapped in `ONCE`, so it must commit in its first slot, which stores the deduplication record.
+        /// The command runs exactly once (`ONCE`), so it must commit in its first slot, which remembers it for retries.
         const ONCE = 1 << 14;
         /// The command is never batched with other pipelined ones, because its request has a prefix or is sent later.
         const DIRECT = 1 << 15;
@@ -71,13 +70,13 @@ bitflags::bitflags! {
 
 impl CommandSummary<'_> {
     #[inline]
-    pub(crate) const fn has(self, traits: Traits) -> bool {
+    pub(crate) const fn has_any(self, traits: Traits) -> bool {
         self.traits.intersects(traits)
     }
 
     #[inline]
     pub(crate) const fn access_mode(self) -> AccessMode {
-        if self.has(Traits::READS) { AccessMode::Read } else { AccessMode::Write }
+        if self.has_any(Traits::READS) { AccessMode::Read } else { AccessMode::Write }
     }
 
     #[inline]
@@ -90,48 +89,55 @@ impl Traits {
     /// Returns the routing flags that follow from a command's table entry and arguments, wherever its keys are.
     #[inline]
     pub(crate) fn from_command(command: &Command, args: Args<'_>) -> Self {
-        const RARE_FLAGS: Flags = Flags::BLOCKING
+        const UNCOMMON_COMMAND_FLAGS: Flags = Flags::BLOCKING
             .union(Flags::KEY_PATTERNS)
             .union(Flags::KEYSPACE)
             .union(Flags::SAMPLES)
             .union(Flags::UNLOGGED);
-        let reads = Self::READS.only_if(command.is_read());
-        if command.has(RARE_FLAGS) { reads | Self::from_rare_flags(command, args) } else { reads }
+        let reads = Self::READS.or_empty_unless(command.is_read());
+        if command.has(UNCOMMON_COMMAND_FLAGS) {
+            reads | Self::from_uncommon_command_flags(command, args)
+        } else {
+            reads
+        }
     }
 
     #[inline(never)]
-    fn from_rare_flags(command: &Command, args: Args<'_>) -> Self {
+    fn from_uncommon_command_flags(command: &Command, args: Args<'_>) -> Self {
         let has = |flags| command.has(flags);
         let is_stream = matches!(command.id, Id::Stream(_));
         let is_keyspace = has(Flags::KEYSPACE) && !has(Flags::SAMPLES);
-        Self::UNLOGGED.only_if(has(Flags::UNLOGGED))
-            | (Self::ANY_KEYS | Self::DEPENDENT)
-                .only_if(has(Flags::KEY_PATTERNS) && args.iter_from(2).any(|it| it.contains(&b'*')))
-            | Self::BLOCKS
-                .only_if(has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some()))
-            | Self::PLAIN_POP.only_if(has(Flags::PLAIN_POP))
-            | Self::KEYSPACE.only_if(is_keyspace)
-            | Self::INDIVISIBLE.only_if(is_keyspace && !has(Flags::READONLY | Flags::PER_KEY))
-            | Self::WALKS.only_if(has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read())
+        let has_pattern =
+            has(Flags::KEY_PATTERNS) && args.iter_from(2).any(|it| it.contains(&b'*'));
+        let blocks = has(Flags::BLOCKING) && (!is_stream || block_timeout(args).is_some());
+        let is_indivisible = is_keyspace && !has(Flags::READONLY | Flags::PER_KEY);
+        let walks = has(Flags::KEYSPACE | Flags::SAMPLES) && command.is_read();
+        Self::UNLOGGED.or_empty_unless(has(Flags::UNLOGGED))
+            | (Self::ANY_KEYS | Self::DEPENDENT).or_empty_unless(has_pattern)
+            | Self::BLOCKS.or_empty_unless(blocks)
+            | Self::PLAIN_POP.or_empty_unless(has(Flags::PLAIN_POP))
+            | Self::KEYSPACE.or_empty_unless(is_keyspace)
+            | Self::INDIVISIBLE.or_empty_unless(is_indivisible)
+            | Self::WALKS.or_empty_unless(walks)
     }
 
     /// Returns the routing flags that follow from where a command's keys are. `slots` has one entry per key.
-    pub(crate) fn from_slots(command: &Command, args: Args<'_>, slots: &[Slot]) -> Self {
+    pub(crate) fn from_key_slots(command: &Command, args: Args<'_>, slots: &[Slot]) -> Self {
         if is_one_slot(slots) || command.has(Flags::PER_KEY) {
             return Self::empty();
         }
         Self::DEPENDENT
-            | Self::INDIVISIBLE.only_if(!is_divisible_msetex(command, args, slots.len()))
+            | Self::INDIVISIBLE.or_empty_unless(!is_msetex_splittable(command, args, slots.len()))
     }
 
-    /// Returns [`Self::BULKY`] if a command with this many keys and bytes, split by slot, exceeds the in-flight limit.
+    /// Returns [`Self::BULKY`] if a command of this size, sent as one request per slot, has too many bytes to send at once.
     #[inline]
-    pub(crate) const fn from_size(keys: usize, bytes: usize) -> Self {
-        Self::BULKY.only_if(bytes + keys * SLOT_CALL_OVERHEAD > IN_FLIGHT_BYTES_MAX)
+    pub(crate) const fn bulky_if_over_limit(keys: usize, bytes: usize) -> Self {
+        Self::BULKY.or_empty_unless(bytes + keys * SLOT_CALL_OVERHEAD_BYTES > IN_FLIGHT_BYTES_MAX)
     }
 
     #[inline]
-    pub(crate) const fn only_if(self, holds: bool) -> Self {
+    pub(crate) const fn or_empty_unless(self, holds: bool) -> Self {
         if holds { self } else { Self::empty() }
     }
 }
@@ -142,11 +148,11 @@ pub(crate) fn is_one_slot(slots: &[Slot]) -> bool {
 }
 
 /// Whether the command is an `MSETEX` that can be split by slot. With `NX` or `XX` it cannot: they concern all keys.
-fn is_divisible_msetex(command: &Command, args: Args<'_>, keys: usize) -> bool {
+fn is_msetex_splittable(command: &Command, args: Args<'_>, keys: usize) -> bool {
     let first = 2 + 2 * keys;
     command.id == Id::MSETEX
         && first <= args.len()
-        && args.skip(first).size() <= OPTION_BYTES_MAX
+        && args.skip(first).size() <= MSETEX_OPTION_BYTES_MAX
         && !(first..args.len()).any(|at| args.is_word(at, "NX") || args.is_word(at, "XX"))
 }
 

@@ -11,7 +11,7 @@ use sunstar_wire::resp::RequestParser;
 
 use super::*;
 use crate::node::{Outages, RedisMode, TopologyView};
-use crate::protocol::{Args, IN_PLACE_LIMITS, Rope, keys};
+use crate::protocol::{Args, IN_PLACE_PARSER_LIMITS, Rope, keys};
 
 /// The commands to plan. The keys `a`, `b` and `c` are in three groups; `d` is in another slot of the group of `a`.
 const COMMAND_CASES: &[(&str, &str, Traits)] = &[
@@ -48,28 +48,31 @@ const COMMAND_CASES: &[(&str, &str, Traits)] = &[
 
 type ContextCase = (&'static str, u32, fn(&mut PlanContext<'_>));
 
-const CONTEXT_CASES: [ContextCase; 9] = [
+const PLANNER_SCENARIOS: [ContextCase; 9] = [
     ("One group", 1, |_| {}),
     ("Three groups", 3, |_| {}),
     ("… in a scattered pipeline", 3, |at| at.routing = BatchRouting::MultiGroup),
-    ("… behind a commit", 3, |at| at.routing = BatchRouting::Merged { single_group_tail: 0 }),
+    ("… behind a commit", 3, |at| {
+        at.routing = BatchRouting::SharedCommit { trailing_one_group_commands: 0 }
+    }),
     ("… for a caching client", 3, |at| {
         (at.has_client_tracking, at.tracks_script_reads) = (true, true);
     }),
     ("… at version 4", 3, |at| at.rules = ClusterVersion::FOURTH.rules()),
-    ("`split`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Split),
-    ("`refuse`", 3, |at| at.policy.cross_group = CrossGroupPolicy::Refuse),
-    ("Cluster listener", 3, |at| at.redis_mode = RedisMode::Cluster),
+    ("`split`", 3, |at| at.routing_policy.cross_group = CrossGroupPolicy::SplitBySlot),
+    ("`refuse`", 3, |at| at.routing_policy.cross_group = CrossGroupPolicy::Refuse),
+    ("Cluster listener", 3, |at| at.listener_mode = RedisMode::Cluster),
 ];
 
 #[test]
 fn each_kind_of_work_has_its_route() {
-    let names = CONTEXT_CASES.map(|(name, ..)| name).join(" | ");
-    let mut table = format!("| Work | {names} |\n{}|\n", "|---".repeat(CONTEXT_CASES.len() + 1));
+    let names = PLANNER_SCENARIOS.map(|(name, ..)| name).join(" | ");
+    let mut table =
+        format!("| Work | {names} |\n{}|\n", "|---".repeat(PLANNER_SCENARIOS.len() + 1));
     for &(label, line, traits) in COMMAND_CASES {
-        let work = parse_work(line, traits);
+        let work = parse_command_line(line, traits);
         let cells =
-            CONTEXT_CASES.map(|column| describe_plan(plan_in_context(column, work.summary())));
+            PLANNER_SCENARIOS.map(|column| describe_plan(plan_in_context(column, work.summary())));
         writeln!(table, "| `{line}`{label} | {} |", cells.join(" | ")).expect("a string");
     }
     table.push_str(
@@ -79,36 +82,37 @@ fn each_kind_of_work_has_its_route() {
 }
 
 #[test]
-fn oversized_work_is_exclusive_on_every_route() {
-    let cases = COMMAND_CASES.iter().flat_map(|row| CONTEXT_CASES.map(|it| (row, it)));
+fn an_oversized_command_is_never_batched_with_others() {
+    let cases = COMMAND_CASES.iter().flat_map(|row| PLANNER_SCENARIOS.map(|it| (row, it)));
     for (&(_, line, traits), column) in cases {
-        let work = parse_work(line, traits);
+        let work = parse_command_line(line, traits);
         let plan = plan_in_context(column, CommandSummary { size: 2 << 20, ..work.summary() });
-        assert!(plan.is_exclusive || work.summary().has(Traits::WALKS), "{line}: {plan:?}");
+        assert!(plan.is_exclusive || work.summary().has_any(Traits::WALKS), "{line}: {plan:?}");
     }
 }
 
-/// Running a script in the slot that decides its commit relies on guessing its keys, which groups support only for
-/// cluster version 4.
+/// Only cluster version 4 runs a cross-group script in the slot that decides its commit, since that relies on guessing
+/// the script's keys. Later versions run it at the gateway.
 #[test]
 fn only_an_old_cluster_runs_a_script_at_the_primary_slot() {
     use sunstar_txn::coordinator::Method;
 
     for form in [Traits::empty(), Traits::TRANSACTION, Traits::ONCE] {
-        let script = parse_work("EVAL script 2 a b", Traits::ANY_KEYS | form);
+        let script = parse_command_line("EVAL script 2 a b", Traits::ANY_KEYS | form);
         assert_eq!(script.commit_method(ClusterVersion::NEWEST.rules()), Method::Rehearsed);
         assert_eq!(script.commit_method(ClusterVersion::FOURTH.rules()), Method::Tried);
     }
 }
 
-fn parse_work(line: &str, traits: Traits) -> OwnedCommand {
+fn parse_command_line(line: &str, traits: Traits) -> OwnedCommand {
     let (mut parser, line) = (RequestParser::default(), format!("{line}\r\n"));
-    parser.step(line.as_bytes(), &IN_PLACE_LIMITS).expect("a command");
+    parser.step(line.as_bytes(), &IN_PLACE_PARSER_LIMITS).expect("a command");
     let args = Args::new(&parser, line.as_bytes());
     let command = Command::named(args.at(0)).expect("a known one");
     let mut slots: Vec<_> = keys::command_keys(command, args).map(Slot::of_key).collect();
-    let traits =
-        traits | Traits::from_command(command, args) | Traits::from_slots(command, args, &slots);
+    let traits = traits
+        | Traits::from_command(command, args)
+        | Traits::from_key_slots(command, args, &slots);
     slots.extend(slots.is_empty().then(Slot::default));
     OwnedCommand::from_call(Rope::default(), slots, traits)
 }
@@ -119,15 +123,16 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
     let map = Rc::new(ShardMap::initial(vec![node], groups).expect("a map"));
     let view = TopologyView { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats };
     let outages = Outages::default();
+    let cross_group = CrossGroupPolicy::Atomic;
     let mut at = PlanContext {
-        view: &view,
+        topology: &view,
         is_single_group: view.is_single_group(),
-        outages: &outages,
+        group_outages: &outages,
         rules: ClusterVersion::NEWEST.rules(),
-        policy: RoutingPolicy { cross_group: CrossGroupPolicy::Atomic, orders_pipelines: true },
-        redis_mode: RedisMode::Plain,
+        routing_policy: RoutingPolicy { cross_group, keeps_pipeline_order: true },
+        listener_mode: RedisMode::Plain,
         call_bytes_max: 1 << 20,
-        routing: BatchRouting::Idle,
+        routing: BatchRouting::NothingInFlight,
         has_client_tracking: false,
         tracks_script_reads: false,
         supports_multi_slot: true,
@@ -138,25 +143,24 @@ fn plan_in_context((_, groups, change): ContextCase, work: CommandSummary<'_>) -
 }
 
 fn describe_plan(plan: Plan) -> String {
+    use CommitSharing::{Piggybacked, SingleGroupScript, WithOwnPipeline};
     let route = match plan.route {
         Route::CrossSlot => return "`CROSSSLOT`".to_owned(),
         Route::Local => "local",
-        Route::OneGroup(CallKind::Plain) => "plain call",
-        Route::OneGroup(CallKind::MultiSlot { .. }) => "call across",
-        Route::OneGroup(CallKind::Optimistic { .. }) => "optimistic call",
+        Route::OneGroup(OneGroupCallKind::Plain) => "plain call",
+        Route::OneGroup(OneGroupCallKind::MultiSlot { .. }) => "call across",
+        Route::OneGroup(OneGroupCallKind::Optimistic { .. }) => "optimistic call",
         Route::LockedBatch => "locked batch",
-        Route::ValidatedRead(ReadValidation::KeysUnchanged) => "stamped read",
-        Route::ValidatedRead(ReadValidation::KeySetUnchanged) => "census",
-        Route::ValidatedRead(ReadValidation::WaitForLocks) => "survey",
-        Route::Commit if plan.sharing == CommitSharing::Piggybacked => "rides in the commit",
-        Route::Commit if plan.sharing == CommitSharing::ScriptInGroup => {
-            "in its group, in the commit"
-        }
-        Route::Commit if plan.sharing == CommitSharing::Pipeline => "commit with its batch",
+        Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeysUnchanged) => "stamped read",
+        Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeySetUnchanged) => "census",
+        Route::CheckedMultiGroupRead(ReadConsistencyCheck::WaitForLocks) => "survey",
+        Route::Commit if plan.commit_sharing == Piggybacked => "rides in the commit",
+        Route::Commit if plan.commit_sharing == SingleGroupScript => "in its group, in the commit",
+        Route::Commit if plan.commit_sharing == WithOwnPipeline => "commit with its batch",
         Route::Commit => "commit",
-        Route::Split => "split",
-        Route::Blocking(BlockingLocation::OneGroup { .. }) => "waits in its group",
-        Route::Blocking(BlockingLocation::Gateway) => "waits at the gateway",
+        Route::SplitBySlot => "split",
+        Route::Blocking(BlockingWaitLocation::OneGroup { .. }) => "waits in its group",
+        Route::Blocking(BlockingWaitLocation::Gateway) => "waits at the gateway",
     };
     format!("{route}{}", if plan.is_exclusive { " !" } else { "" })
 }

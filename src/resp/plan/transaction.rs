@@ -37,7 +37,7 @@ pub(crate) struct MultiState {
     /// The commands that were queued since `MULTI`.
     pub(crate) queued: Option<Box<Transaction>>,
     /// The rest of a transaction that is being executed and answered piece by piece.
-    pub(crate) exec: Option<Box<ExecProgress>>,
+    pub(crate) running_exec: Option<Box<ExecProgress>>,
     /// The current command comes from the transaction that `EXEC` is executing.
     pub(crate) is_in_exec: bool,
 }
@@ -55,10 +55,10 @@ pub(crate) struct Transaction {
     pub(crate) keyless_commands: VecDeque<(usize, Vec<u8>)>,
     /// The queued commands that only read the whole keyspace, such as `DBSIZE`, each with its position in the
     /// transaction. They are also in `key_commands`.
-    pub(crate) keyspace_reads: Vec<(usize, Vec<u8>)>,
+    pub(crate) whole_keyspace_reads: Vec<(usize, Vec<u8>)>,
     /// The size in bytes of `keyless_commands` and `keyspace_reads` together.
-    pub(crate) keyless_bytes: usize,
-    /// The size in bytes of the queued long commands, whose buffers already count against the budget.
+    pub(crate) keyless_command_bytes: usize,
+    /// The bytes of the large commands queued since `MULTI`. They already count against the clients' memory limit.
     pub(crate) long_command_bytes: usize,
     /// The commands that groups execute, for statistics.
     pub(crate) command_ids: Vec<Id>,
@@ -83,7 +83,9 @@ impl Transaction {
     }
 
     pub(crate) fn size(&self) -> usize {
-        self.key_commands.calls.len() + self.key_commands.sources.bytes() + self.keyless_bytes
+        self.key_commands.calls.len()
+            + self.key_commands.script_sources.bytes()
+            + self.keyless_command_bytes
     }
 
     /// Whether the transaction may write or publish.
@@ -98,10 +100,10 @@ impl Transaction {
 
     /// Adds the source of the script whose call is added next.
     pub(crate) fn add_script_source(&mut self, source: Rc<ScriptSource>) {
-        self.key_commands.sources.add(self.key_commands.key_counts.len(), source);
+        self.key_commands.script_sources.add(self.key_commands.key_count_per_call.len(), source);
     }
 
-    /// Queues a command for its group, encoded from `head` and `args`. `command` and `all` are as the client sent them.
+    /// Queues `head` followed by `args`, for a group to run at `EXEC`. `command` and `all` are the client's original.
     pub(crate) fn add_call(
         &mut self,
         command: &'static Command,
@@ -111,53 +113,62 @@ impl Transaction {
         slots: impl Iterator<Item = Slot>,
     ) {
         self.command_ids.push(command.id);
-        let before = self.key_commands.slots.len();
-        self.key_commands.slots.extend(slots);
-        self.key_commands.key_counts.push(self.key_commands.slots.len() - before);
-        self.key_commands.traits |=
-            Traits::from_slots(command, all, &self.key_commands.slots[before..])
-                | Traits::ANY_KEYS.only_if(command.runs_script())
-                | Traits::from_command(command, all) & Traits::ANY_KEYS
-                | Traits::KEYSPACE.only_if(command.has(Flags::KEYSPACE));
-        self.key_commands.calls.push_length(head.len() + args.size());
-        self.key_commands.calls.tail().extend_from_slice(head);
-        args.append_to(&mut self.key_commands.calls);
+        let work = &mut self.key_commands;
+        let before = work.slots.len();
+        work.slots.extend(slots);
+        work.key_count_per_call.push(work.slots.len() - before);
+        work.traits |= Traits::from_key_slots(command, all, &work.slots[before..])
+            | Traits::ANY_KEYS.or_empty_unless(command.runs_script())
+            | Traits::from_command(command, all) & Traits::ANY_KEYS
+            | Traits::KEYSPACE.or_empty_unless(command.has(Flags::KEYSPACE));
+        work.calls.push_argument_length(head.len() + args.size());
+        work.calls.tail_buffer().extend_from_slice(head);
+        args.append_to(&mut work.calls);
         self.long_command_bytes += if args.is_long_command() { args.size() } else { 0 };
     }
 
     /// Finalizes the queued commands for `EXEC`; idempotent. A transaction without keys is sent to `any_slot`.
     pub(crate) fn prepare_exec(&mut self, watched: &[WatchedKey], any_slot: impl FnOnce() -> Slot) {
-        self.detach_keyspace_reads();
+        self.make_keyspace_reads_keyless();
         let work = &mut self.key_commands;
-        work.slots.truncate(work.key_counts.iter().sum());
+        work.slots.truncate(work.key_count_per_call.iter().sum());
         work.slots.extend(watched.iter().map(|it| Slot::of_key(&it.key)));
         work.watched_keys = watched.to_vec();
         work.traits |=
-            Traits::TRANSACTION | Traits::DIRECT.only_if(!self.keyless_commands.is_empty());
+            Traits::TRANSACTION | Traits::DIRECT.or_empty_unless(!self.keyless_commands.is_empty());
         if work.slots.is_empty() && !work.calls.is_empty() {
             work.traits |= Traits::KEYLESS;
             work.slots.push(any_slot());
         }
     }
 
-    /// If all calls only read the whole keyspace, turns them into commands without keys, which run one by one. The
-    /// `DBSIZE` of a monitoring tool then locks no slot, and needs no disk.
-    fn detach_keyspace_reads(&mut self) {
-        let keyspace_reads = self.keyspace_reads.len();
-        if keyspace_reads > 0 && keyspace_reads == self.key_commands.key_counts.len() {
+    /// If a `MULTI` block accesses data only through keyspace-wide reads such as `DBSIZE`, runs these one by one rather
+    /// than atomically. Monitoring tools that send such blocks then cause no locks and no disk writes.
+    fn make_keyspace_reads_keyless(&mut self) {
+        let keyspace_reads = self.whole_keyspace_reads.len();
+        if keyspace_reads > 0 && keyspace_reads == self.key_commands.key_count_per_call.len() {
             (self.key_commands, self.command_ids) = Default::default();
-            self.keyless_commands.extend(self.keyspace_reads.drain(..));
+            self.keyless_commands.extend(self.whole_keyspace_reads.drain(..));
             self.keyless_commands.make_contiguous().sort_by_key(|(position, _)| *position);
         }
     }
 
-    pub(crate) fn into_exec_progress(self, keyed_call: ExecCall, may_abort: bool) -> ExecProgress {
-        let (command_count, keyless_commands) = (self.command_count, self.keyless_commands);
-        ExecProgress { command_count, answered_count: 0, keyless_commands, keyed_call, may_abort }
+    pub(crate) fn into_exec_progress(
+        self,
+        key_commands_call: ExecCallState,
+        may_abort: bool,
+    ) -> ExecProgress {
+        ExecProgress {
+            command_count: self.command_count,
+            answered_count: 0,
+            keyless_commands: self.keyless_commands,
+            key_commands_call,
+            may_abort,
+        }
     }
 }
 
-/// The rest of a transaction that is answered piece by piece, because some of its commands run at the gateway.
+/// The progress of an `EXEC` whose reply is built in parts, because the gateway runs its keyless commands itself.
 #[derive(Debug)]
 pub(crate) struct ExecProgress {
     pub(crate) command_count: usize,
@@ -165,18 +176,18 @@ pub(crate) struct ExecProgress {
     /// The remaining commands without keys, each with its position in the transaction.
     pub(crate) keyless_commands: VecDeque<(usize, Vec<u8>)>,
     /// The one call that holds the commands with keys.
-    pub(crate) keyed_call: ExecCall,
+    pub(crate) key_commands_call: ExecCallState,
     /// Whether the group may still abort the transaction, so that the array header of the reply is not sent yet.
     pub(crate) may_abort: bool,
 }
 
-/// The state of the one call that holds a transaction's commands with keys.
+/// The progress of the single request in which `EXEC` sends all queued commands that access keys.
 #[derive(Debug)]
-pub(crate) enum ExecCall {
+pub(crate) enum ExecCallState {
     Unsent(&'static Command, Plan, Box<OwnedCommand>),
     InFlight,
     /// The transaction's commands with keys have run, and these replies are not sent to the client yet.
-    Answered(std::vec::IntoIter<Rope>),
+    Executed(std::vec::IntoIter<Rope>),
     /// The call has failed, and each of its commands is answered with this error.
     Failed(Failure),
 }

@@ -38,7 +38,7 @@ pub(crate) struct Watchlist {
 
 impl Watchlist {
     /// The bytes that watching `key` adds to `bytes`.
-    pub(crate) const fn size_of(key: &[u8]) -> usize {
+    pub(crate) const fn watched_key_bytes(key: &[u8]) -> usize {
         key.len() + KEY_OVERHEAD
     }
 
@@ -47,7 +47,7 @@ impl Watchlist {
     }
 
     pub(crate) fn add(&mut self, watched: WatchedKey) {
-        self.bytes += Self::size_of(&watched.key);
+        self.bytes += Self::watched_key_bytes(&watched.key);
         self.index.insert((watched.database, watched.key.clone()));
         self.keys.push(watched);
     }

@@ -15,31 +15,31 @@ use crate::protocol::{MemoryCharge, Rope};
 pub(crate) struct OwnedCommand {
     /// The encoded command; for a transaction, its encoded commands, each as one argument.
     pub(crate) calls: Rope,
-    pub(crate) sources: ScriptSources,
+    pub(crate) script_sources: ScriptSources,
     /// The slot of each key of each command, then the slots of the watched keys.
     pub(crate) slots: Vec<Slot>,
     /// How many keys each call has.
-    pub(crate) key_counts: Vec<usize>,
+    pub(crate) key_count_per_call: Vec<usize>,
     pub(crate) watched_keys: Vec<WatchedKey>,
     /// The routing flags of the commands. [`Self::summary`] adds those that follow from the other fields.
     pub(crate) traits: Traits,
-    /// When the client blocked, if this is a woken blocking command's retry, which may use keys reserved for it.
+    /// Set when a woken blocking command is retried: the time it first blocked. It may then pop from keys held for it.
     pub(crate) waiting_since: Option<WallTime>,
-    /// The slot whose log must decide a cross-group commit; `None` if any will do.
+    /// The slot in whose Raft log a cross-group transaction's commit decision must be written; `None` for any slot.
     pub(crate) primary_slot: Option<Slot>,
-    /// The share of the memory budget that a large transaction's copied commands take.
+    /// Counts this copy of a large transaction's commands against the gateway's memory budget.
     pub(crate) memory_charge: MemoryCharge,
 }
 
 impl OwnedCommand {
-    pub(crate) fn from_call(call: Rope, slots: Vec<Slot>, traits: Traits) -> Self {
-        Self { calls: call, key_counts: vec![slots.len()], slots, traits, ..Self::default() }
+    pub(crate) fn from_call(calls: Rope, slots: Vec<Slot>, traits: Traits) -> Self {
+        Self { calls, key_count_per_call: vec![slots.len()], slots, traits, ..Self::default() }
     }
 
     /// Attaches the source of the command's script, if the call refers to it only by hash.
     pub(crate) fn with_script_source(mut self, source: Option<Rc<ScriptSource>>) -> Self {
         if let Some(source) = source {
-            self.sources.add(0, source);
+            self.script_sources.add(0, source);
         }
         self
     }
@@ -53,19 +53,19 @@ impl OwnedCommand {
     }
 
     pub(crate) fn summary(&self) -> CommandSummary<'_> {
-        // A transaction that watches keys in several slots cannot be split, because one part must decide if all run.
+        // Watched keys in several slots rule out a split by slot, because no single part could check them all.
         let watched = &self.slots[self.slots.len() - self.watched_keys.len()..];
-        let bytes = self.calls.len() + self.sources.bytes_with_repeats();
+        let bytes = self.calls.len() + self.script_sources.bytes_including_duplicates();
         let traits = self.traits
-            | Traits::WOKEN.only_if(self.waiting_since.is_some())
-            | Traits::WATCHES.only_if(!watched.is_empty())
-            | Traits::INDIVISIBLE.only_if(!is_one_slot(watched))
-            | Traits::from_size(self.slots.len(), bytes);
+            | Traits::WOKEN.or_empty_unless(self.waiting_since.is_some())
+            | Traits::WATCHES.or_empty_unless(!watched.is_empty())
+            | Traits::INDIVISIBLE.or_empty_unless(!is_one_slot(watched))
+            | Traits::bulky_if_over_limit(self.slots.len(), bytes);
         CommandSummary { slots: &self.slots, traits, size: self.size() }
     }
 
-    /// Returns how a cross-group commit finds out what the commands read and write. A blocking command's attempt may
-    /// use reserved keys, so it needs the primary slot for that.
+    /// Returns how a cross-group transaction finds out which keys it reads and writes. A blocking command is never run
+    /// at the gateway for that, because it may use keys that are reserved for its client.
     pub(crate) const fn commit_method(&self, rules: Rules) -> Method {
         if self.has_flag(Traits::TRY) || !self.has_flag(Traits::ANY_KEYS.union(Traits::DEPENDENT)) {
             Method::Drafted
@@ -79,11 +79,11 @@ impl OwnedCommand {
     /// Returns an upper bound on the bytes of the command or transaction, encoded as one request.
     pub(crate) fn size(&self) -> usize {
         let watched = self.watched_keys.iter().map(|it| it.key.len() + it.version.len() + 8);
-        self.calls.len() + self.sources.bytes() + watched.sum::<usize>() + 32
+        self.calls.len() + self.script_sources.bytes() + watched.sum::<usize>() + 32
     }
 
-    /// Encodes the command or transaction as one request after `head`, without script sources or a `Scope` prefix.
-    pub(crate) fn call_with_prefix(&self, mut head: Vec<u8>) -> Rope {
+    /// Returns `head` followed by the encoded command or transaction. Adds no script sources and no `Scope` prefix.
+    pub(crate) fn encode_after_prefix(&self, mut head: Vec<u8>) -> Rope {
         if self.has_flag(Traits::TRANSACTION) {
             head.extend(exec_call(&self.watched_keys));
         }
@@ -94,8 +94,8 @@ impl OwnedCommand {
 
     /// Encodes the command or transaction and its script sources as one request, for a group that owns all its slots.
     pub(crate) fn to_call(&self) -> Rope {
-        let mut head = self.sources.call_prefix();
+        let mut head = self.script_sources.encode_as_call_prefix();
         Scope { is_across: !is_one_slot(&self.slots), ..Scope::default() }.write(&mut head);
-        self.call_with_prefix(head)
+        self.encode_after_prefix(head)
     }
 }

@@ -10,27 +10,27 @@ use super::fields::encode_request;
 use super::rope::{Rope, SharedBytes};
 
 /// The limits of a command that is parsed in place. One with a longer argument gets a buffer of its own.
-pub(crate) const IN_PLACE_LIMITS: Limits =
+pub(crate) const IN_PLACE_PARSER_LIMITS: Limits =
     Limits { argument_max: VALUE_MAX, arguments_max: i32::MAX as usize };
 
-/// The maximum bytes of a long request that may lie outside its largest buffer, if that is sent without copying.
-pub(crate) const ENVELOPE_BYTES_MAX: usize = 512 << 10;
+/// A long request's largest buffer is sent without copying only if the rest of the request is at most this size.
+pub(crate) const BYTES_AROUND_PAYLOAD_MAX: usize = 512 << 10;
 
 /// The position of the inner command's name among the arguments of `ONCE`.
-pub(crate) const ONCE_INNER_INDEX: usize = 4;
+pub(crate) const ONCE_COMMAND_ARG_INDEX: usize = 4;
 
 /// The arguments of a command, its name being the first.
 #[derive(Clone, Copy)]
 pub(crate) struct Args<'a> {
     ranges: &'a [Range<usize>],
     bytes: &'a [u8],
-    /// The shared buffer of `bytes`, if the command is long. Each argument then follows its length, as in a call.
+    /// For a long command, the shared buffer that holds `bytes`. Its arguments are length-prefixed, as sent to groups.
     buffer: Option<&'a SharedBytes>,
 }
 
 impl<'a> Args<'a> {
     pub(crate) fn new(parser: &'a RequestParser, bytes: &'a [u8]) -> Self {
-        let (ranges, bytes) = parser.ranges(bytes);
+        let (ranges, bytes) = parser.argument_ranges(bytes);
         Self { ranges, bytes, buffer: None }
     }
 
@@ -85,17 +85,18 @@ impl<'a> Args<'a> {
     pub(crate) fn append_to(self, call: &mut Rope) {
         let longest = (0..self.len()).max_by_key(|&at| self.ranges[at].len());
         let (Some(buffer), Some(longest)) = (self.buffer, longest) else {
-            return self.iter_from(0).for_each(|argument| push_argument(call.tail(), argument));
+            return self.iter_from(0).for_each(|it| push_argument(call.tail_buffer(), it));
         };
         let all = self.ranges[0].start - size_of::<u32>()..self.ranges[self.len() - 1].end;
         let value = self.ranges[longest].clone();
-        if all.len() - value.len() > ENVELOPE_BYTES_MAX / 2 {
+        if all.len() - value.len() > BYTES_AROUND_PAYLOAD_MAX / 2 {
             return call.push(buffer.slice(all));
         }
-        // Share only the longest argument: groups store a value without copying if it alone was sent in chunks.
-        call.tail().extend_from_slice(&buffer[all.start..value.start]);
+        // Reference the longest argument and copy the others, so that it alone is uploaded in chunks. The group can
+        // then store it as a value without copying it.
+        call.tail_buffer().extend_from_slice(&buffer[all.start..value.start]);
         call.push(buffer.slice(value.clone()));
-        call.tail().extend_from_slice(&buffer[value.end..all.end]);
+        call.tail_buffer().extend_from_slice(&buffer[value.end..all.end]);
     }
 
     /// Encodes the command in RESP, as a client would send it.

@@ -55,7 +55,7 @@ impl MemoryBudget {
 }
 
 impl MemoryCharge {
-    /// Counts `bytes` more against this charge's memory budget, until the returned value is dropped.
+    /// Reserves another `bytes` from the same memory budget as `self`. Dropping the returned guard releases them.
     pub(crate) fn new_charge(&self, bytes: usize) -> Self {
         self.used.iter().for_each(|used| used.set(used.get() + bytes));
         Self { used: self.used.clone(), bytes }

@@ -19,7 +19,7 @@ use super::errors::{NOT_AN_INTEGER, OOM_ERROR, VALUE_TOO_LARGE};
 /// The failure of a command that was executed, but whose reply cannot be parsed.
 pub(crate) const BAD_REPLY: Failure = Failure::Unknown(UnknownOutcome::UnreadableReply);
 
-pub(crate) const UNANSWERED_WRITE: Failure = Failure::Unknown(UnknownOutcome::Unanswered);
+pub(crate) const UNANSWERED_WRITE_FAILURE: Failure = Failure::Unknown(UnknownOutcome::Unanswered);
 
 /// The reply to a call, still encoded, or its failure.
 pub(crate) type CallResult = Result<super::SharedBytes, Failure>;
@@ -36,7 +36,7 @@ pub(crate) enum Failure {
     /// The command may have run, wholly or in part.
     Unknown(UnknownOutcome),
     /// The group lacks one of the call's slots, and has run nothing.
-    SlotElsewhere,
+    SlotInOtherGroup,
     /// The group is of a cluster version that does not know the call. Holds the group's reply.
     VersionTooOld(String),
     /// A regular Redis error reply, which is passed to the client unchanged.
@@ -46,23 +46,24 @@ pub(crate) enum Failure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The [budget](super::MemoryBudget) for long commands and replies is used up.
-    OverBudget,
+    OverMemoryBudget,
     /// The command turned out to need several groups, but later commands of its pipeline have already started.
-    OvertakenInPipeline,
-    /// Earlier transactions on the command's keys have timed out waiting for a group.
+    LaterCommandsAlreadyStarted,
+    /// The command was queued behind transactions on the same keys, and those timed out waiting for a group.
     QueueTimeout,
     /// Another transaction has kept one of the keys locked for too long.
     LockTimeout,
     /// The transaction was retried too often, because each attempt discovered more slots that it needs.
-    TooManyRounds,
+    TooManyTxnRetries,
     /// A commit shared by several transactions has failed, perhaps due to another one. The gateway retries each alone.
     BatchFailed,
     /// The step was only a timer, and sent no call.
     TimerOnly,
     NoScript,
     /// The cluster version has no registry of scripts.
-    NoRegistry,
-    /// A group's cluster version has no transactions across groups. The node soon learns that, and splits the next try.
+    NoScriptRegistry,
+    /// A group's cluster version is too old for cross-group transactions. The node soon learns that version, and then
+    /// splits a retried command by slot.
     NoTxnSupport,
     /// The writes are so large that a group of cluster version 4 would commit them but not apply them.
     TooLargeToCommit,
@@ -73,12 +74,12 @@ pub(crate) enum UnknownOutcome {
     Unanswered,
     UnreadableReply,
     /// A split command has run in some slots, and has failed in another with the given cause.
-    Partial(PartialEffect, Box<Failure>),
+    Partial(PartialExecution, Box<Failure>),
 }
 
 /// How much of a split command was executed before it failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PartialEffect {
+pub(crate) enum PartialExecution {
     SomeKeys,
     SomeFlushed,
     DbsSwappedBelowSlot(Slot),
@@ -88,8 +89,8 @@ pub(crate) enum PartialEffect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
     /// The reply begins with `ERR`: sending the command again does not help.
-    Invalid,
-    /// An `ERR` for a request that the group cannot parse, as cluster version 4 returns for newer commit requests.
+    NonRetryableErr,
+    /// The group could not parse the request, as when a group at cluster version 4 gets a newer kind of commit request.
     Malformed,
     /// The reply begins with `TRYAGAIN` or `CLUSTERDOWN`: nothing has run, because a group or a key is unavailable for now.
     Outage,
@@ -102,11 +103,11 @@ impl Failure {
     /// Decodes a group's error reply, without its `-` and its line end.
     pub(crate) fn from_error(text: String) -> Self {
         let code = match (Signal::read(text.as_bytes()), text.split(' ').next()) {
-            (Some(Signal::SlotElsewhere { .. }), _) => return Self::SlotElsewhere,
+            (Some(Signal::SlotElsewhere { .. }), _) => return Self::SlotInOtherGroup,
             (Some(Signal::UnknownCommand { .. }), _) => return Self::VersionTooOld(text),
             (Some(Signal::WrongType), _) => ErrorClass::WrongType,
             (Some(Signal::MalformedCall), _) => ErrorClass::Malformed,
-            (_, Some("ERR")) => ErrorClass::Invalid,
+            (_, Some("ERR")) => ErrorClass::NonRetryableErr,
             (_, Some("TRYAGAIN" | "CLUSTERDOWN")) => ErrorClass::Outage,
             (_, Some("UNCERTAIN")) => ErrorClass::Uncertain,
             _ => ErrorClass::Other,
@@ -114,7 +115,7 @@ impl Failure {
         Self::Redis(code, text)
     }
 
-    pub(crate) fn partly_executed(extent: PartialEffect, cause: Self) -> Self {
+    pub(crate) fn partly_executed(extent: PartialExecution, cause: Self) -> Self {
         Self::Unknown(UnknownOutcome::Partial(extent, Box::new(cause)))
     }
 
@@ -124,16 +125,16 @@ impl Failure {
             Self::Unknown(_) => ErrorClass::Uncertain,
             Self::Rejected(Rejection::UnknownCommand) => ErrorClass::WrongType,
             Self::Rejected(Rejection::MemoryFull | Rejection::DiskFull)
-            | Self::Refused(Refusal::OverBudget | Refusal::NoScript) => ErrorClass::Other,
+            | Self::Refused(Refusal::OverMemoryBudget | Refusal::NoScript) => ErrorClass::Other,
             Self::Rejected(it) if it.is_outage() || matches!(it, Rejection::Closed) => {
                 ErrorClass::Outage
             }
             Self::Rejected(_)
             | Self::VersionTooOld(_)
             | Self::Refused(
-                Refusal::TooManyRounds | Refusal::NoRegistry | Refusal::TooLargeToCommit,
-            ) => ErrorClass::Invalid,
-            Self::SlotElsewhere | Self::Refused(_) => ErrorClass::Outage,
+                Refusal::TooManyTxnRetries | Refusal::NoScriptRegistry | Refusal::TooLargeToCommit,
+            ) => ErrorClass::NonRetryableErr,
+            Self::SlotInOtherGroup | Self::Refused(_) => ErrorClass::Outage,
         }
     }
 
@@ -142,8 +143,8 @@ impl Failure {
         matches!(self.code(), ErrorClass::Outage)
     }
 
-    /// Whether the group does not know the call. Use it only for calls that accept keys of any type, because the oldest
-    /// releases report a wrong type in the same way.
+    /// Whether the group rejected the command as unknown. The oldest releases report `WRONGTYPE` in the same way, so
+    /// use this only for commands that accept keys of any type.
     pub(crate) const fn is_unknown_call(&self) -> bool {
         matches!(self, Self::VersionTooOld(_) | Self::Rejected(Rejection::UnknownCommand))
     }
@@ -159,7 +160,7 @@ pub(crate) fn reply_or_failure<'a>(outcome: &Outcome<'a>) -> Result<&'a [u8], Fa
             reply => Ok(reply),
         },
         Outcome::Rejected(rejection) => Err(Failure::Rejected(rejection)),
-        Outcome::Unknown(_) => Err(UNANSWERED_WRITE),
+        Outcome::Unknown(_) => Err(UNANSWERED_WRITE_FAILURE),
     }
 }
 
@@ -171,31 +172,29 @@ impl From<Refusal> for Failure {
 
 impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Self {
-        Self::Redis(ErrorClass::Invalid, format!("ERR {error}"))
+        Self::Redis(ErrorClass::NonRetryableErr, format!("ERR {error}"))
     }
 }
 
 impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        use PartialExecution::{DbsSwappedBelowSlot, SomeFlushed, SomeKeys};
         match self {
             Self::Rejected(rejection) => write_rejection(*rejection, f),
             Self::Refused(refusal) => f.write_str(refusal.text()),
-            Self::SlotElsewhere => f.write_str(SLOT_ELSEWHERE),
+            Self::SlotInOtherGroup => f.write_str(SLOT_ELSEWHERE),
             Self::VersionTooOld(text) | Self::Redis(_, text) => f.write_str(text),
             Self::Unknown(UnknownOutcome::Unanswered) => f.write_str("UNCERTAIN outcome unknown"),
             Self::Unknown(UnknownOutcome::UnreadableReply) => f.write_str(
                 "UNCERTAIN carried out, but the reply cannot be read: nodes differ in version",
             ),
-            Self::Unknown(UnknownOutcome::Partial(PartialEffect::SomeKeys, cause)) => {
+            Self::Unknown(UnknownOutcome::Partial(SomeKeys, cause)) => {
                 write!(f, "UNCERTAIN carried out for some of the keys only: {cause}")
             }
-            Self::Unknown(UnknownOutcome::Partial(PartialEffect::SomeFlushed, cause)) => {
+            Self::Unknown(UnknownOutcome::Partial(SomeFlushed, cause)) => {
                 write!(f, "UNCERTAIN some keys were removed, others not: {cause}")
             }
-            Self::Unknown(UnknownOutcome::Partial(
-                PartialEffect::DbsSwappedBelowSlot(slot),
-                cause,
-            )) => {
+            Self::Unknown(UnknownOutcome::Partial(DbsSwappedBelowSlot(slot), cause)) => {
                 write!(f, "UNCERTAIN swapped below slot {slot}, then: {cause}")
             }
         }
@@ -204,7 +203,7 @@ impl Display for Failure {
 
 fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(match rejection {
-        // Every release supports the gateway's operations, so this rejection must mean that the key has the wrong type.
+        // `UnknownCommand` also reports a key of the wrong type. It must here: every release knows these operations.
         Rejection::UnknownCommand => WRONG_TYPE,
         Rejection::NotANumber => NOT_AN_INTEGER,
         Rejection::Overflow => "ERR increment or decrement would overflow",
@@ -222,8 +221,8 @@ fn write_rejection(rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Res
 impl Refusal {
     const fn text(self) -> &'static str {
         match self {
-            Self::OverBudget => OOM_ERROR,
-            Self::OvertakenInPipeline => {
+            Self::OverMemoryBudget => OOM_ERROR,
+            Self::LaterCommandsAlreadyStarted => {
                 "TRYAGAIN it needs keys of other slots unexpectedly, and later commands of its pipeline have begun. \
                  Nothing was executed"
             }
@@ -233,13 +232,13 @@ impl Refusal {
             Self::LockTimeout => {
                 "TRYAGAIN another transaction holds one of the keys. Nothing was executed"
             }
-            Self::TooManyRounds => {
+            Self::TooManyTxnRetries => {
                 "ERR too many steps wait for keys of other slots: do less in one call, or give the keys the same {tag}. \
                  Nothing was executed"
             }
             Self::BatchFailed | Self::TimerOnly => "TRYAGAIN nothing was executed",
             Self::NoScript => "NOSCRIPT No matching script. Please use EVAL.",
-            Self::NoRegistry => {
+            Self::NoScriptRegistry => {
                 "ERR scripts need cluster version 3: finish the upgrade of all nodes"
             }
             Self::NoTxnSupport => {
@@ -258,7 +257,8 @@ impl Refusal {
 mod tests {
     use super::*;
 
-    /// Clients act on an error's first word and the gateway on its code. If they disagreed, a command could run twice.
+    /// Clients decide whether to retry from an error's first word, and the gateway from its internal code. If the two
+    /// disagreed, a command could run twice.
     #[test]
     fn failure_text_matches_its_error_class() {
         use Refusal::*;
@@ -267,12 +267,13 @@ mod tests {
             .into_iter()
             .chain([MemoryFull, DiskFull, NotANumber, Overflow, ValueTooLarge, Aborted])
             .chain([UnknownCommand, Malformed, Closed]);
-        let refusals = [OverBudget, OvertakenInPipeline, QueueTimeout, LockTimeout, TooManyRounds]
+        let refusals = [OverMemoryBudget, LaterCommandsAlreadyStarted, QueueTimeout, LockTimeout]
             .into_iter()
-            .chain([BatchFailed, TimerOnly, NoScript, NoRegistry, NoTxnSupport, TooLargeToCommit]);
+            .chain([TooManyTxnRetries, BatchFailed, TimerOnly, NoScript, NoScriptRegistry])
+            .chain([NoTxnSupport, TooLargeToCommit]);
         let partial =
-            Failure::partly_executed(PartialEffect::SomeKeys, Failure::Rejected(TimedOut));
-        let others = [UNANSWERED_WRITE, BAD_REPLY, partial, Failure::SlotElsewhere];
+            Failure::partly_executed(PartialExecution::SomeKeys, Failure::Rejected(TimedOut));
+        let others = [UNANSWERED_WRITE_FAILURE, BAD_REPLY, partial, Failure::SlotInOtherGroup];
         let failures = rejections.map(Failure::Rejected).chain(refusals.map(Failure::Refused));
         for failure in failures.chain(others) {
             let parsed_code = Failure::from_error(failure.to_string()).code();

@@ -89,8 +89,8 @@ fn checked_slot(key: &[u8]) -> Result<Slot, KeyError> {
     if key.len() > LONG_KEY_MAX { Err(KeyError::TooLong(key.len())) } else { Ok(Slot::of_key(key)) }
 }
 
-/// The keys that a script declares. Libraries pass an empty one for a key that they do not need.
-pub(crate) fn declared_keys<'a>(
+/// Returns a script's `KEYS`, except empty ones, which client libraries pass as placeholders for unused keys.
+pub(crate) fn declared_script_keys<'a>(
     command: &Command,
     args: Args<'a>,
 ) -> impl Iterator<Item = &'a [u8]> + Clone {

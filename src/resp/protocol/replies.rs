@@ -17,7 +17,7 @@ pub(crate) fn split_exec_reply(reply: &SharedBytes) -> Option<Vec<Rope>> {
 #[inline]
 pub(crate) fn write_encoded(reply: &[u8], writer: &mut Writer<'_>) {
     if reply.starts_with(b"-")
-        && let Some(error) = upgrade_error(reply)
+        && let Some(error) = upgrade_pending_error(reply)
     {
         writer.error(&error);
     } else if writer.resp3(reply).is_err() {
@@ -30,10 +30,10 @@ pub(crate) fn write_failure(failure: &Failure, writer: &mut Writer<'_>) {
     writer.error(&failure.to_string());
 }
 
-/// Rewrites an unknown-command error if the command only needs the upgrade to finish. Groups cannot do that, because
-/// until then they must reply exactly as older nodes do.
+/// Adds "finish the upgrade" to an unknown-command error if the command needs a newer cluster version. The gateway does
+/// this, because during an upgrade every replica must reply exactly as the older nodes do.
 #[cold]
-fn upgrade_error(reply: &[u8]) -> Option<String> {
+fn upgrade_pending_error(reply: &[u8]) -> Option<String> {
     let Signal::UnknownCommand { name } = Signal::in_reply(reply)? else { return None };
     // For commands of cluster version 3 or older, keep the error text of earlier releases.
     let version = Command::by_name(name)?.version;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::budget::{MemoryBudget, MemoryCharge};
 
 /// Up to this size in bytes, a piece costs less to copy than to share.
-const COPIED_PIECE_MAX: usize = 64;
+const COPIED_PIECE_BYTES_MAX: usize = 64;
 
 /// The size at which a rope starts a new tail buffer, which bounds the bytes that a reallocation moves.
 const TAIL_BYTES_MAX: usize = 1 << 20;
@@ -25,12 +25,12 @@ pub(crate) struct Rope {
     /// The shared pieces, each with the position of its end in the rope.
     pieces: Vec<(SharedBytes, usize)>,
     /// The rope's own buffer, which holds the bytes after the shared pieces.
-    tail: Vec<u8>,
+    tail_buffer: Vec<u8>,
 }
 
 impl SharedBytes {
     /// Bytes that count against the budget for as long as any part of them is held.
-    pub(crate) fn with_budget(bytes: Vec<u8>, budget: &MemoryBudget) -> Self {
+    pub(crate) fn charged_to_budget(bytes: Vec<u8>, budget: &MemoryBudget) -> Self {
         let charge = budget.charge(bytes.len());
         Self { range: 0..bytes.len(), buffer: Rc::new((bytes, charge)) }
     }
@@ -73,7 +73,7 @@ impl From<Vec<u8>> for SharedBytes {
 
 impl Rope {
     pub(crate) fn len(&self) -> usize {
-        self.pieces_len() + self.tail.len()
+        self.pieces_len() + self.tail_buffer.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -81,22 +81,22 @@ impl Rope {
     }
 
     /// The buffer for appending a few whole arguments or tokens.
-    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
-        if self.tail.len() >= TAIL_BYTES_MAX {
+    pub(crate) fn tail_buffer(&mut self) -> &mut Vec<u8> {
+        if self.tail_buffer.len() >= TAIL_BYTES_MAX {
             self.freeze_tail();
         }
-        &mut self.tail
+        &mut self.tail_buffer
     }
 
     /// Appends the length of an argument, whose bytes are to follow.
-    pub(crate) fn push_length(&mut self, length: usize) {
+    pub(crate) fn push_argument_length(&mut self, length: usize) {
         let length = u32::try_from(length).expect("calls are far below 4 GiB");
-        self.tail().extend_from_slice(&length.to_le_bytes());
+        self.tail_buffer().extend_from_slice(&length.to_le_bytes());
     }
 
     pub(crate) fn push(&mut self, piece: SharedBytes) {
-        if piece.len() <= COPIED_PIECE_MAX {
-            return self.tail().extend_from_slice(&piece);
+        if piece.len() <= COPIED_PIECE_BYTES_MAX {
+            return self.tail_buffer().extend_from_slice(&piece);
         }
         self.freeze_tail();
         let end = self.pieces_len() + piece.len();
@@ -112,23 +112,25 @@ impl Rope {
         while !range.is_empty() {
             let (piece, bytes) = other.contiguous_prefix(range.clone());
             match piece {
-                Some(piece) if bytes.len() > COPIED_PIECE_MAX => self.push(piece.slice_ref(bytes)),
-                _ => self.tail().extend_from_slice(bytes),
+                Some(piece) if bytes.len() > COPIED_PIECE_BYTES_MAX => {
+                    self.push(piece.slice_ref(bytes));
+                }
+                _ => self.tail_buffer().extend_from_slice(bytes),
             }
             range.start += bytes.len();
         }
     }
 
-    /// Turns the rope's own buffer into a shared piece.
+    /// Moves the bytes of the writable tail buffer into a new immutable, reference-counted piece.
     pub(crate) fn freeze_tail(&mut self) {
-        if !self.tail.is_empty() {
+        if !self.tail_buffer.is_empty() {
             let end = self.len();
-            self.pieces.push((std::mem::take(&mut self.tail).into(), end));
+            self.pieces.push((std::mem::take(&mut self.tail_buffer).into(), end));
         }
     }
 
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
-        let open = (!self.tail.is_empty()).then_some(&self.tail[..]);
+        let open = (!self.tail_buffer.is_empty()).then_some(&self.tail_buffer[..]);
         self.pieces.iter().map(|(piece, _)| &piece[..]).chain(open)
     }
 
@@ -144,8 +146,8 @@ impl Rope {
     /// Calls `visit` with the rope's bytes in one piece. Only for a short rope, because they may be copied.
     pub(crate) fn with_bytes<R>(&self, visit: impl FnOnce(&[u8]) -> R) -> R {
         match &self.pieces[..] {
-            [] => visit(&self.tail),
-            [(only, _)] if self.tail.is_empty() => visit(only),
+            [] => visit(&self.tail_buffer),
+            [(only, _)] if self.tail_buffer.is_empty() => visit(only),
             _ => visit(&self.chunks().collect::<Vec<_>>().concat()),
         }
     }
@@ -157,7 +159,7 @@ impl Rope {
         bytes
     }
 
-    /// Returns the byte ranges of the arguments of the call at `range`.
+    /// Returns the byte range of each length-prefixed argument of the command that is encoded at `range`.
     pub(crate) fn arguments(&self, mut range: Range<usize>) -> impl Iterator<Item = Range<usize>> {
         std::iter::from_fn(move || {
             let length = self.contiguous_prefix(range.clone()).1.first_chunk()?;
@@ -176,22 +178,22 @@ impl Rope {
         let at = self.pieces.partition_point(|&(_, end)| end <= range.start);
         let (piece, bytes) = match self.pieces.get(at) {
             Some((piece, end)) => (Some(piece), &piece[piece.len() - (end - range.start)..]),
-            None => (None, &self.tail[range.start - self.pieces_len()..]),
+            None => (None, &self.tail_buffer[range.start - self.pieces_len()..]),
         };
         (piece, &bytes[..bytes.len().min(range.len())])
     }
 }
 
 impl From<Vec<u8>> for Rope {
-    fn from(tail: Vec<u8>) -> Self {
-        Self { pieces: Vec::new(), tail }
+    fn from(tail_buffer: Vec<u8>) -> Self {
+        Self { pieces: Vec::new(), tail_buffer }
     }
 }
 
 impl From<SharedBytes> for Rope {
     fn from(piece: SharedBytes) -> Self {
         let end = piece.len();
-        Self { pieces: vec![(piece, end)], tail: Vec::new() }
+        Self { pieces: vec![(piece, end)], tail_buffer: Vec::new() }
     }
 }
 
@@ -209,9 +211,9 @@ mod tests {
         let mut rope = Rope::default();
         for word in &words {
             if random.bool() {
-                push_argument(rope.tail(), word);
+                push_argument(rope.tail_buffer(), word);
             } else {
-                rope.push_length(word.len());
+                rope.push_argument_length(word.len());
                 rope.push(word.clone().into());
             }
         }
@@ -226,7 +228,7 @@ mod tests {
     #[test]
     fn a_buffer_is_charged_until_its_last_part_is_dropped() {
         let budget = MemoryBudget::new(0);
-        let whole = SharedBytes::with_budget(vec![0; 1_000], &budget);
+        let whole = SharedBytes::charged_to_budget(vec![0; 1_000], &budget);
         let part = whole.slice(10..20);
         drop(whole);
         assert_eq!((budget.used(), part.is_unique()), (1_000, true));

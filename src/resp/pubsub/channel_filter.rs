@@ -14,8 +14,8 @@ use crate::connection::{Connection, DeferredReply};
 use crate::context::Context;
 use crate::protocol::Verdict;
 
-/// The number of messages without a local receiver after which a core narrows its message filter. One is added for each
-/// subscribed name, because narrowing hashes them all.
+/// How many messages without a local subscriber a core receives before it rebuilds its channel filter. The threshold
+/// rises by one per subscribed name, because a rebuild must hash every name.
 const UNMATCHED_MESSAGES_MIN: usize = 16;
 
 impl PubSub {
@@ -32,7 +32,7 @@ impl PubSub {
             self.add_subscription(state, kind, name, cx.now);
             state.write_ack(SUBSCRIBE_NAMES, kind, Some(name));
             if state.auth.login.is_some() {
-                let bit = ChannelFilter::bit_of(kind, name);
+                let bit = ChannelFilter::subscription_bit_index(kind, name);
                 self.subscription_filter.sent_to_brokers.insert(bit);
                 is_known &= self.subscription_filter.acked_by_brokers.contains(bit);
             }
@@ -40,19 +40,19 @@ impl PubSub {
         if is_known {
             return Verdict::Done;
         }
-        let (replies, awaited_filter) =
+        let (replies, filter_awaiting_ack) =
             (state.replies.out.split_off(start), self.subscription_filter.sent_to_brokers.clone());
-        let reply = DeferredReply { no_reply: true, ..state.begin_exclusive(cx.now) };
+        let reply = DeferredReply { no_reply: true, ..state.begin_exclusive_command(cx.now) };
         self.subscription_filter.waiting_commands += 1;
-        let ack = SubscribeAck { reply, replies, awaited_filter };
-        self.announce_filter(cx, ResponseWaiter::Subscription(Box::new(ack)));
+        let ack = SubscribeAck { reply, replies, filter_awaiting_ack };
+        self.announce_filter(cx, ResponseWaiter::SubscribeAck(Box::new(ack)));
         Verdict::InFlight
     }
 
-    /// Confirms subscriptions that all brokers know of now. Messages that came meanwhile follow the confirmation.
+    /// Replies to a `SUBSCRIBE` once all the node's Pub/Sub brokers know of it. Messages held meanwhile follow.
     pub(super) fn confirm_subscriptions(&mut self, cx: &mut Context, confirmation: &SubscribeAck) {
         self.subscription_filter.waiting_commands -= 1;
-        self.subscription_filter.acked_by_brokers.clone_from(&confirmation.awaited_filter);
+        self.subscription_filter.acked_by_brokers.clone_from(&confirmation.filter_awaiting_ack);
         let state = cx.connections.get_mut(confirmation.reply.connection);
         if let Some(state) = state.filter(|it| !it.is_closed) {
             state.replies.out.extend_from_slice(&confirmation.replies);
@@ -60,21 +60,21 @@ impl PubSub {
         cx.complete_deferred(&confirmation.reply, |_, _| {});
     }
 
-    /// Counts a message that had no receiver on this core, and narrows the core's message filter if that is due.
+    /// Counts a message that had no subscriber on this core. After enough of them, rebuilds the core's channel filter.
     pub(super) fn count_unmatched_message(&mut self, cx: &mut Context) {
         let listening = &mut self.subscription_filter;
         listening.unmatched_count += 1;
-        let due =
-            self.subscribers.iter().fold(UNMATCHED_MESSAGES_MIN, |sum, names| sum + names.len());
-        if listening.unmatched_count < due || listening.waiting_commands > 0 || cx.settings.smp == 1
-        {
+        let subscribers = self.subscribers.iter();
+        let due = subscribers.fold(UNMATCHED_MESSAGES_MIN, |sum, names| sum + names.len());
+        let is_due = listening.unmatched_count >= due;
+        if !is_due || listening.waiting_commands > 0 || cx.settings.core_count == 1 {
             return;
         }
         listening.unmatched_count = 0;
         let mut needed = ChannelFilter::NONE;
         for kind in Kind::ALL {
             for name in self.subscribers[kind as usize].keys() {
-                needed.insert(ChannelFilter::bit_of(kind, name));
+                needed.insert(ChannelFilter::subscription_bit_index(kind, name));
             }
         }
         if needed != listening.sent_to_brokers {
@@ -85,7 +85,7 @@ impl PubSub {
 
     fn announce_filter(&mut self, cx: &mut Context, waiter: ResponseWaiter) {
         let filter = &self.subscription_filter.sent_to_brokers.0;
-        let batch = Request::SetFilter(CoreId(cx.settings.core), filter).into();
+        let batch = Request::SetChannelFilter(CoreId(cx.settings.core), filter).into();
         self.submit_to_broker(cx, Recipients::Node, batch, waiter);
     }
 }

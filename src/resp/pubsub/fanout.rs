@@ -11,15 +11,16 @@ use super::state::PubSub;
 use crate::context::{Context, DropReason, Output};
 use crate::node::Parameter;
 
-/// The bytes that may always be used to copy one batch of published messages to subscribers.
-const FANOUT_BYTES_FLOOR: u64 = 32 << 20;
+/// The minimum memory budget, in bytes, for copying one batch of published messages to their subscribers.
+const GUARANTEED_FANOUT_BYTES: u64 = 32 << 20;
 
 /// The glob matching steps that each subscribed pattern gets, even if others have spent the message batch's budget.
 pub(super) const GLOB_STEPS_MIN: u64 = 4_096;
 
 const PATTERN_TOO_SLOW: DropReason =
     DropReason::Other("its pattern takes too long to compare with a channel: use a simpler one");
-pub(super) const LOST: DropReason = DropReason::Other("it may have missed Pub/Sub messages");
+pub(super) const MISSED_MESSAGES_REASON: DropReason =
+    DropReason::Other("it may have missed Pub/Sub messages");
 pub(super) const FANOUT_TOO_LARGE: DropReason =
     DropReason::Other("the messages for this core's subscribers exceed a quarter of its memory");
 
@@ -28,17 +29,17 @@ pub(crate) struct FanoutBudget {
     /// The bytes that are left for the subscribers' copies of messages.
     pub(super) remaining_bytes: u64,
     /// The steps that are left for matching patterns.
-    pub(super) match_budget: Budget,
+    pub(super) remaining_glob_steps: Budget,
 }
 
 impl FanoutBudget {
     pub(crate) fn new(cx: &Context) -> Self {
-        Self { remaining_bytes: fanout_bytes_max(cx), match_budget: Budget::default() }
+        Self { remaining_bytes: fanout_bytes_max(cx), remaining_glob_steps: Budget::default() }
     }
 }
 
 impl PubSub {
-    /// Answers a request of the broker's that concerns subscribers.
+    /// Executes a request from the Pub/Sub broker, such as delivering a message, on this core's subscribers.
     pub(crate) fn serve_broker_request(
         &mut self,
         cx: &mut Context,
@@ -53,9 +54,9 @@ impl PubSub {
                     self.count_unmatched_message(cx);
                 }
             }
-            Request::Begin(id, kind, channel, length) => {
-                let (length, budget) = (length as usize, &mut left.match_budget);
-                let is_wanted = self.begin_message(cx, id, kind, channel, length, budget);
+            Request::BeginLongMessage(id, kind, channel, length) => {
+                let (length, budget) = (length as usize, &mut left.remaining_glob_steps);
+                let is_wanted = self.begin_long_message(cx, id, kind, channel, length, budget);
                 answer.match_count = is_wanted.into();
             }
             Request::Chunk(id, offset, bytes) => {
@@ -67,8 +68,9 @@ impl PubSub {
             }
             Request::ListChannels(kind, pattern) => {
                 for name in self.subscribers[kind as usize].keys() {
-                    left.match_budget.top_up(GLOB_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
-                    match left.match_budget.matches(pattern, name) {
+                    left.remaining_glob_steps
+                        .top_up(GLOB_STEPS_MIN.min(8 * (name.len() as u64 + 8)));
+                    match left.remaining_glob_steps.matches(pattern, name) {
                         Some(true) => _ = answer.names.insert(name.clone()),
                         Some(false) => {}
                         None => return PubSubReply { is_partial: true, ..PubSubReply::default() },
@@ -77,7 +79,7 @@ impl PubSub {
             }
             Request::Configure(setting) => self.notifications = self.notifications.max(setting),
             Request::MessagesLost(age) => self.close_subscribers_older_than(cx, age),
-            Request::SetFilter(..) => {}
+            Request::SetChannelFilter(..) => {}
             Request::Command(..) => unreachable!("it concerns no subscriber"),
         }
         answer
@@ -90,13 +92,14 @@ impl PubSub {
         kind: Kind,
         channel: &[u8],
         message: Result<&[u8], DropReason>,
-        FanoutBudget { remaining_bytes, match_budget }: &mut FanoutBudget,
+        FanoutBudget { remaining_bytes, remaining_glob_steps }: &mut FanoutBudget,
     ) -> u32 {
-        let limit = cx.stats.parameters.get_u64(Parameter::PubSubHardLimit);
+        let limit = cx.stats.node_parameters.get_u64(Parameter::PubSubHardLimit);
         let (subscribers, mut count) = (&self.subscribers, 0);
         let may_be_event = self.notifications.to_all_nodes && kind == Kind::Channel;
-        let is_foreign =
-            || may_be_event && message.is_ok_and(|it| is_other_node_event(&cx.view, channel, it));
+        let is_foreign = || {
+            may_be_event && message.is_ok_and(|it| is_other_node_event(&cx.topology, channel, it))
+        };
         let mut send = |connections: &BTreeSet<_>, parts: &[&[u8]]| {
             for &connection in connections {
                 let state = cx.connections.get_mut(connection).filter(|it| !it.is_closing);
@@ -106,12 +109,12 @@ impl PubSub {
                 }
                 let before = state.unread_bytes();
                 if state.replies.out.is_empty() {
-                    cx.outbox.to_flush.push(connection);
+                    cx.outbox.connections_to_flush.push(connection);
                 }
-                let taken = message.and_then(|it| {
-                    if *remaining_bytes > 0 { Ok(it) } else { Err(FANOUT_TOO_LARGE) }
-                });
-                let taken = taken.and_then(|message| {
+                let taken = message.and_then(|message| {
+                    if *remaining_bytes == 0 {
+                        return Err(FANOUT_TOO_LARGE);
+                    }
                     state.push_message(parts, message);
                     let is_over_limit = (1..state.unread_bytes()).contains(&limit);
                     if is_over_limit { Err(DropReason::OutputLimit) } else { Ok(()) }
@@ -132,8 +135,8 @@ impl PubSub {
         let mut undecided = Vec::new();
         let patterns = &subscribers[Kind::Pattern as usize];
         for (pattern, connections) in patterns.iter().take_while(|_| kind == Kind::Channel) {
-            match_budget.top_up(GLOB_STEPS_MIN);
-            match match_budget.matches(pattern, channel) {
+            remaining_glob_steps.top_up(GLOB_STEPS_MIN);
+            match remaining_glob_steps.matches(pattern, channel) {
                 Some(true) => send(connections, &[b"pmessage", pattern, channel]),
                 Some(false) => {}
                 None => undecided.extend(connections),
@@ -150,18 +153,19 @@ impl PubSub {
 
     /// Disconnects subscribers that may have lost messages, because Redis clients have no other way to detect a loss.
     fn close_subscribers_older_than(&mut self, cx: &mut Context, age: Micros) {
-        for connection in self.clients() {
+        for connection in self.subscribed_connections() {
             if let Some(state) = cx.connections.get_mut(connection)
                 && state.subscriber.as_ref().is_some_and(|it| cx.now.since(it.subscribed_at) >= age)
             {
                 state.is_closing = true;
-                cx.outbox.emit(Output::Disconnect { connection, reason: LOST });
+                cx.outbox.emit(Output::Disconnect { connection, reason: MISSED_MESSAGES_REASON });
             }
         }
     }
 }
 
-/// Returns the byte limit for copies of messages. The sockets have the same limit, but check it only after the copying.
+/// Returns how many bytes this core may use to copy messages for its subscribers. The sockets enforce the same limit,
+/// but only after the copies are already made.
 pub(super) fn fanout_bytes_max(cx: &Context) -> u64 {
-    (cx.settings.memory_max / u64::from(cx.settings.smp) / 4).max(FANOUT_BYTES_FLOOR)
+    (cx.settings.memory_max / u64::from(cx.settings.core_count) / 4).max(GUARANTEED_FANOUT_BYTES)
 }

@@ -16,11 +16,11 @@ const EXTRA_EVENT_LETTERS: &str = "nKEm";
 
 /// Parses the setting into [`KeyspaceEventsConfig::classes`].
 pub(crate) fn parse_event_classes(text: &str) -> Result<u128, &'static str> {
+    let is_class =
+        |letter: char| ALL_EVENTS.contains(letter) || EXTRA_EVENT_LETTERS.contains(letter);
     text.chars().try_fold(0, |letters, letter| match letter {
         'A' => Ok(letters | parse_event_classes(ALL_EVENTS)?),
-        _ if ALL_EVENTS.contains(letter) || EXTRA_EVENT_LETTERS.contains(letter) => {
-            Ok(letters | 1 << u32::from(letter))
-        }
+        _ if is_class(letter) => Ok(letters | 1 << u32::from(letter)),
         _ => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
     })
 }
@@ -37,7 +37,8 @@ pub(crate) fn event_letters(letters: u128) -> String {
 
 /// Whether a message is a keyspace event for a key whose master is another node.
 ///
-/// Cluster clients subscribe on every node, so they would get duplicates if events are sent to all nodes for plain clients.
+/// Events may go to all nodes, for the sake of non-cluster clients. Cluster clients subscribe on every node, so they
+/// must skip other nodes' events, or they would get duplicates.
 pub(super) fn is_other_node_event(view: &TopologyView, channel: &[u8], message: &[u8]) -> bool {
     let key = if channel.starts_with(b"__keyspace@") {
         channel.splitn(2, |&byte| byte == b':').nth(1)
@@ -48,8 +49,8 @@ pub(super) fn is_other_node_event(view: &TopologyView, channel: &[u8], message: 
 }
 
 impl PubSub {
-    /// Sets `notify-keyspace-events` on all nodes, before cluster version 5. The `CONFIG SET` that was just queued
-    /// waits for it.
+    /// Sends a new `notify-keyspace-events` value to all nodes, and delays the reply to `CONFIG SET` until that is
+    /// done. Used only before cluster version 5.
     pub(crate) fn set_notifications(
         &mut self,
         cx: &mut Context,
@@ -57,8 +58,8 @@ impl PubSub {
         classes: u128,
     ) {
         let set_at = cx.wall_time().0.max(self.notifications.set_at.saturating_add(1));
-        let to_all_nodes = cx.listeners.has_standalone();
+        let to_all_nodes = cx.listeners.has_plain_listener();
         let request = Request::Configure(KeyspaceEventsConfig { set_at, classes, to_all_nodes });
-        self.query_cluster_first(cx, broadcasts, request.into());
+        self.query_cluster_before_cores(cx, broadcasts, request.into());
     }
 }

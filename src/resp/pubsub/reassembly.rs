@@ -6,7 +6,9 @@ use sunstar_base::Micros;
 use sunstar_base::glob::Budget;
 use sunstar_wire::pubsub::{BatchId, Kind};
 
-use super::fanout::{FANOUT_TOO_LARGE, FanoutBudget, GLOB_STEPS_MIN, LOST, fanout_bytes_max};
+use super::fanout::{
+    FANOUT_TOO_LARGE, FanoutBudget, GLOB_STEPS_MIN, MISSED_MESSAGES_REASON, fanout_bytes_max,
+};
 use super::state::{PartialMessage, PubSub};
 use crate::context::{Context, DropReason};
 use crate::node::Parameter;
@@ -16,7 +18,7 @@ const CHUNK_TIMEOUT: Micros = Micros::from_secs(30);
 
 impl PubSub {
     /// Begins to collect a long message. Returns whether it may have a receiver on this core, and so is collected.
-    pub(super) fn begin_message(
+    pub(super) fn begin_long_message(
         &mut self,
         cx: &Context,
         id: BatchId,
@@ -36,7 +38,7 @@ impl PubSub {
         }
         let held: usize =
             self.partial_messages.values().flat_map(|it| &it.bytes).map(Vec::capacity).sum();
-        let bytes = match cx.stats.parameters.get_u64(Parameter::PubSubHardLimit) {
+        let bytes = match cx.stats.node_parameters.get_u64(Parameter::PubSubHardLimit) {
             limit if (1..length as u64).contains(&limit) => Err(DropReason::OutputLimit),
             _ if (held + length) as u64 > fanout_bytes_max(cx) => Err(FANOUT_TOO_LARGE),
             _ => Ok(Vec::with_capacity(length)),
@@ -59,7 +61,7 @@ impl PubSub {
         let Some(arrival) = self.partial_messages.get_mut(&id) else { return 0 };
         let is_next = offset == arrival.received && offset + piece.len() <= arrival.length;
         match &mut arrival.bytes {
-            bytes if !is_next => *bytes = Err(LOST),
+            bytes if !is_next => *bytes = Err(MISSED_MESSAGES_REASON),
             Ok(bytes) => bytes.extend_from_slice(piece),
             Err(_) => {}
         }
@@ -77,7 +79,8 @@ impl PubSub {
         let is_over =
             |_: &BatchId, it: &mut PartialMessage| cx.now.since(it.last_chunk_at) >= CHUNK_TIMEOUT;
         for (_, arrival) in self.partial_messages.extract_if(.., is_over).collect::<Vec<_>>() {
-            self.publish(cx, arrival.kind, &arrival.channel, Err(LOST), &mut FanoutBudget::new(cx));
+            let budget = &mut FanoutBudget::new(cx);
+            self.publish(cx, arrival.kind, &arrival.channel, Err(MISSED_MESSAGES_REASON), budget);
         }
     }
 }

@@ -21,7 +21,8 @@ const VERSION_TOO_OLD: &str =
     "ERR Pub/Sub needs cluster version 3: finish the upgrade of all nodes";
 const LONG_MESSAGE_UNSUPPORTED: &str =
     "ERR a message above 1 MiB needs cluster version 4: finish the upgrade of all nodes";
-const NAMES_TOO_LONG: &str = "ERR the names of the channels exceed 6 MiB: use shorter or fewer";
+const CHANNEL_NAMES_TOO_LONG_ERROR: &str =
+    "ERR the names of the channels exceed 6 MiB: use shorter or fewer";
 
 impl PubSub {
     pub(super) fn submit_to_broker(
@@ -32,22 +33,22 @@ impl PubSub {
         waiter: ResponseWaiter,
     ) {
         let size = batch.size() + COMMAND_OVERHEAD;
-        self.last_ticket += 1;
-        self.broker_requests.insert(self.last_ticket, (waiter, size));
-        self.submitted_bytes += size;
-        cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_ticket, recipients, batch)));
+        self.last_request_id += 1;
+        self.in_flight_broker_requests.insert(self.last_request_id, (waiter, size));
+        self.in_flight_bytes += size;
+        cx.outbox.emit(Output::PubSub(ToBroker::Submit(self.last_request_id, recipients, batch)));
     }
 
     /// Whether this core has so many bytes in flight at the broker that further commands must wait.
-    pub(crate) const fn is_congested(&self) -> bool {
-        self.submitted_bytes > IN_FLIGHT_BYTES_MAX
+    pub(crate) const fn is_broker_backlog_full(&self) -> bool {
+        self.in_flight_bytes > IN_FLIGHT_BYTES_MAX
     }
 
-    /// Whether a `PUBLISH` of this size may be deferred while later pipelined commands start. It may not if their
-    /// keyspace events could overtake it, or if their replies could overtake it on the way to its own client.
+    /// Whether later pipelined commands may start before this `PUBLISH` of `bytes` is sent. Not if keyspace events are
+    /// on or the client is a subscriber: those commands' events or replies could arrive before the message.
     pub(crate) fn may_defer_publish(&self, state: &Connection, bytes: usize) -> bool {
-        let has_capacity =
-            state.batch.deferred_publishes.len() < IN_FLIGHT_COMMANDS_MAX && !self.is_congested();
+        let has_capacity = state.batch.deferred_publishes.len() < IN_FLIGHT_COMMANDS_MAX
+            && !self.is_broker_backlog_full();
         let has_events = self.notifications.has_class(b'K') || self.notifications.has_class(b'E');
         state.batch.in_flight > 0
             && has_capacity
@@ -57,9 +58,9 @@ impl PubSub {
     }
 
     pub(crate) fn publish_deferred(&mut self, cx: &mut Context, message: DeferredPublish) {
-        let DeferredPublish { reply, audience, batch } = message;
-        let waiter = ResponseWaiter::Command(reply, ReplyFormat::Count);
-        self.submit_to_broker(cx, audience, batch, waiter);
+        let DeferredPublish { reply, recipients, batch } = message;
+        let waiter = ResponseWaiter::ClientCommand(reply, ReplyFormat::Count);
+        self.submit_to_broker(cx, recipients, batch, waiter);
     }
 
     /// Sends a batch to every gateway of the cluster, without waiting for responses.
@@ -67,9 +68,8 @@ impl PubSub {
         self.submit_to_broker(cx, Recipients::Cluster, batch, ResponseWaiter::NoClient);
     }
 
-    /// Sends a batch to every gateway of the cluster, and delays the all-cores request that was just queued until they
-    /// respond.
-    pub(crate) fn query_cluster_first(
+    /// Sends `batch` to all gateways of the cluster. The latest broadcast to this node's cores waits for their responses.
+    pub(crate) fn query_cluster_before_cores(
         &mut self,
         cx: &mut Context,
         broadcasts: &mut Broadcasts,
@@ -94,7 +94,7 @@ impl PubSub {
     }
 
     /// Queries the gateways for data that the current command needs. It is executed again once they have responded.
-    pub(crate) fn prefetch(
+    pub(crate) fn query_gateways_then_rerun(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -102,7 +102,7 @@ impl PubSub {
     ) -> Verdict {
         let recipients =
             if state.mode().proxies() { Recipients::Cluster } else { Recipients::Node };
-        let waiter = ResponseWaiter::RerunCommand(state.begin_exclusive(cx.now));
+        let waiter = ResponseWaiter::RerunCommand(state.begin_exclusive_command(cx.now));
         self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::Wait
     }
@@ -117,13 +117,13 @@ impl PubSub {
     ) -> Verdict {
         let long_bytes = batch.long_message().map_or(0, |(.., message)| message.len());
         if batch.size() - long_bytes > BATCH_BYTES_MAX {
-            return state.fail(NAMES_TOO_LONG);
+            return state.fail(CHANNEL_NAMES_TOO_LONG_ERROR);
         }
-        if self.is_congested() {
-            return cx.postpone(state);
+        if self.is_broker_backlog_full() {
+            return cx.postpone_current_command(state);
         }
-        let format = if long_bytes > 0 { ReplyFormat::LongMessageCount } else { format };
-        let waiter = ResponseWaiter::Command(state.begin_exclusive(cx.now), format);
+        let format = if long_bytes > 0 { ReplyFormat::LongMessageReceiverCount } else { format };
+        let waiter = ResponseWaiter::ClientCommand(state.begin_exclusive_command(cx.now), format);
         self.submit_to_broker(cx, recipients, batch, waiter);
         Verdict::InFlight
     }
@@ -135,16 +135,17 @@ impl PubSub {
         ticket: u64,
         answers: Option<&[PubSubReply]>,
     ) {
-        let (waiter, size) = self.broker_requests.remove(&ticket).expect("an outcome comes once");
-        if self.is_congested() {
+        let (waiter, size) =
+            self.in_flight_broker_requests.remove(&ticket).expect("an outcome comes once");
+        if self.is_broker_backlog_full() {
             cx.retry_postponed_commands();
         }
-        self.submitted_bytes -= size;
+        self.in_flight_bytes -= size;
         match waiter {
-            ResponseWaiter::Command(awaited, format) => {
+            ResponseWaiter::ClientCommand(awaited, format) => {
                 cx.complete_deferred(&awaited, |_, writer| match answers {
                     Some(answers) => format.write(answers, writer),
-                    None if matches!(format, ReplyFormat::LongMessageCount) => {
+                    None if matches!(format, ReplyFormat::LongMessageReceiverCount) => {
                         writer.error(LONG_MESSAGE_UNSUPPORTED);
                     }
                     None => writer.error(VERSION_TOO_OLD),
@@ -154,16 +155,14 @@ impl PubSub {
                 broadcast.merged = answers.and_then(<[PubSubReply]>::first).cloned();
                 broadcasts.unsent.push_back(*broadcast);
             }
-            ResponseWaiter::RerunCommand(DeferredReply { connection, position, .. }) => {
+            ResponseWaiter::RerunCommand(DeferredReply { connection, reply_position, .. }) => {
                 let Some(state) = cx.connections.get_mut(connection) else { return };
                 let answer = answers.and_then(<[PubSubReply]>::first).cloned().unwrap_or_default();
-                state.prefetch.get_or_insert_default().query_response = Some(answer);
-                state.complete(position, true, |_| {});
+                state.prefetched_data.get_or_insert_default().pubsub_query_response = Some(answer);
+                state.complete(reply_position, true, |_| {});
                 cx.resume_connection(connection);
             }
-            ResponseWaiter::Subscription(confirmation) => {
-                self.confirm_subscriptions(cx, &confirmation);
-            }
+            ResponseWaiter::SubscribeAck(ack) => self.confirm_subscriptions(cx, &ack),
             ResponseWaiter::NoClient => {}
         }
     }

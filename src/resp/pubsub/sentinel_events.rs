@@ -7,10 +7,10 @@ use super::fanout::GLOB_STEPS_MIN;
 use crate::context::Context;
 use crate::node::{Listener, NO_PASSWORD_SETTING};
 
-/// Sends this core's subscribers of `channel` the messages for their listener.
+/// Sends Sentinel events to this core's subscribers of `channel`. `messages` builds them for each one's listener.
 ///
-/// `is_expected`: the cluster has clients of Sentinel. Until then a subscriber to `*` receives only messages that
-/// clients publish.
+/// `is_expected`: whether any client of the cluster uses Sentinel. If none does, a subscriber to `*` receives only
+/// messages that clients publish.
 pub(crate) fn announce_to_subscribers(
     cx: &mut Context,
     channel: &[u8],
@@ -25,10 +25,10 @@ pub(crate) fn announce_to_subscribers(
             continue;
         }
         let mut receive = |pattern| receivers.push((state.id, state.client.listener, pattern));
-        if own.names[Kind::Channel as usize].contains(channel) {
+        if own.subscriptions[Kind::Channel as usize].contains(channel) {
             receive(None);
         }
-        for pattern in &own.names[Kind::Pattern as usize] {
+        for pattern in &own.subscriptions[Kind::Pattern as usize] {
             budget.top_up(GLOB_STEPS_MIN);
             let is_selected = is_expected || lacks_login || pattern != b"*";
             if is_selected && budget.matches(pattern, channel) == Some(true) {
@@ -44,6 +44,6 @@ pub(crate) fn announce_to_subscribers(
                 None => state.push_message(&[b"message", channel], text),
             }
         }
-        cx.outbox.to_flush.push(connection);
+        cx.outbox.connections_to_flush.push(connection);
     }
 }

@@ -15,24 +15,25 @@ pub(crate) struct PubSub {
     /// unauthenticated subscriptions, which must not receive published messages.
     pub(super) subscribers: [BTreeMap<Vec<u8>, BTreeSet<ConnectionId>>; 3],
     /// The requests in flight at the broker, by ticket, each with its size.
-    pub(super) broker_requests: BTreeMap<u64, (ResponseWaiter, usize)>,
-    pub(super) submitted_bytes: usize,
+    pub(super) in_flight_broker_requests: BTreeMap<u64, (ResponseWaiter, usize)>,
+    pub(super) in_flight_bytes: usize,
     pub(super) partial_messages: BTreeMap<BatchId, PartialMessage>,
-    pub(super) last_ticket: u64,
+    pub(super) last_request_id: u64,
     pub(crate) notifications: KeyspaceEventsConfig,
     pub(super) subscription_filter: Box<SubscriptionFilter>,
 }
 
-/// The filter of subscribed names that this core has announced to the node's brokers.
+/// A summary of this core's subscriptions, sent to the node's Pub/Sub brokers so that they skip unwanted messages.
 #[derive(Debug)]
 pub(super) struct SubscriptionFilter {
     /// The message filter that was last sent to the brokers. It covers every subscription.
     pub(super) sent_to_brokers: ChannelFilter,
     /// The subset of `sent_to_brokers` that every broker has acknowledged, and that no update in flight removes.
     pub(super) acked_by_brokers: ChannelFilter,
-    /// The number of subscribe commands that await the brokers' acknowledgement. Until it is 0, `sent_to_brokers` only grows.
+    /// The number of subscribe commands that wait for the node's Pub/Sub brokers to acknowledge the channel filter.
+    /// While any waits, no channel is removed from that filter (`sent_to_brokers`).
     pub(super) waiting_commands: usize,
-    /// The number of messages without a local receiver since the filter was last computed.
+    /// How many messages reached this core but had no subscriber, since its channel filter was last rebuilt.
     pub(super) unmatched_count: usize,
 }
 
@@ -56,17 +57,18 @@ pub(super) struct PartialMessage {
 
 impl PubSub {
     pub(crate) fn is_busy(&self) -> bool {
-        !self.broker_requests.is_empty()
+        !self.in_flight_broker_requests.is_empty()
     }
 
     pub(crate) fn counts(&self) -> PubSubCounts {
         use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
         let hash = |name| BuildHasherDefault::<DefaultHasher>::new().hash_one(name);
-        let hashes = self.subscribers.each_ref().map(|by_name| by_name.keys().map(hash).collect());
-        PubSubCounts { clients: self.clients().len() as u64, hashes }
+        let channel_name_hashes =
+            self.subscribers.each_ref().map(|by_name| by_name.keys().map(hash).collect());
+        PubSubCounts { clients: self.subscribed_connections().len() as u64, channel_name_hashes }
     }
 
-    pub(super) fn clients(&self) -> BTreeSet<ConnectionId> {
+    pub(super) fn subscribed_connections(&self) -> BTreeSet<ConnectionId> {
         self.subscribers.iter().flat_map(BTreeMap::values).flatten().copied().collect()
     }
 }

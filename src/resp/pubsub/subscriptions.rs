@@ -28,8 +28,8 @@ impl PubSub {
     ) {
         let new_subscriber = || Box::new(Subscriber { subscribed_at, ..Subscriber::default() });
         let own = state.subscriber.get_or_insert_with(new_subscriber);
-        if own.names[kind as usize].insert(name.to_vec()) {
-            own.bytes += 2 * name.len() + SUBSCRIPTION_OVERHEAD;
+        if own.subscriptions[kind as usize].insert(name.to_vec()) {
+            own.memory_bytes += 2 * name.len() + SUBSCRIPTION_OVERHEAD;
         }
         if state.auth.login.is_some() {
             self.subscribers[kind as usize].entry(name.to_vec()).or_default().insert(state.id);
@@ -38,11 +38,11 @@ impl PubSub {
 
     pub(crate) fn remove_subscription(&mut self, state: &mut Connection, kind: Kind, name: &[u8]) {
         let Some(own) = &mut state.subscriber else { return };
-        if !own.names[kind as usize].remove(name) {
+        if !own.subscriptions[kind as usize].remove(name) {
             return;
         }
-        own.bytes -= 2 * name.len() + SUBSCRIPTION_OVERHEAD;
-        state.subscriber.take_if(|own| own.bytes == 0);
+        own.memory_bytes -= 2 * name.len() + SUBSCRIPTION_OVERHEAD;
+        state.subscriber.take_if(|own| own.memory_bytes == 0);
         let all = &mut self.subscribers[kind as usize];
         if all.get_mut(name).is_some_and(|others| others.remove(&state.id) && others.is_empty()) {
             all.remove(name);
@@ -69,7 +69,7 @@ impl PubSub {
             let Some(state) = state else { continue };
             self.remove_subscription(state, Kind::Shard, &name);
             state.push(state.confirmation_writer(UNSUBSCRIBE_NAMES, Kind::Shard, Some(&name)));
-            cx.outbox.to_flush.push(connection);
+            cx.outbox.connections_to_flush.push(connection);
         }
     }
 }
@@ -88,10 +88,12 @@ pub(crate) fn route_shard_channels<'a>(
     let error = if slots.any(|other| other != slot) {
         KeyError::CrossSlot.text()
     } else if has_local_replica(cx, slot) {
-        // Plain clients subscribe on any node, also outside the group.
-        let group = Recipients::Group(cx.view.group_of(slot));
-        return Ok(if cx.listeners.has_standalone() { Recipients::Cluster } else { group });
-    } else if let Some((host, port)) = cx.view.redirect_address(slot, state.client.listener.index) {
+        // Non-cluster clients may subscribe on any node, so if they are served, the slot's group is not enough.
+        let group = Recipients::GroupMembers(cx.topology.group_of(slot));
+        return Ok(if cx.listeners.has_plain_listener() { Recipients::Cluster } else { group });
+    } else if let Some((host, port)) =
+        cx.topology.redirect_address(slot, state.client.listener.index)
+    {
         format!("MOVED {slot} {host}:{port}").into()
     } else {
         "CLUSTERDOWN Hash slot not served".into()
@@ -100,17 +102,16 @@ pub(crate) fn route_shard_channels<'a>(
 }
 
 fn has_local_replica(cx: &Context, slot: Slot) -> bool {
-    cx.view.members(cx.view.group_of(slot)).contains(&cx.view.node)
+    cx.topology.members(cx.topology.group_of(slot)).contains(&cx.topology.node)
 }
 
 impl Connection {
     /// The error for a command that a RESP2 subscriber may not send; `None` if it may.
     #[cold]
-    pub(crate) fn subscriber_error(&self, command: &'static Command) -> Option<String> {
-        let is_allowed = matches!(
-            command.id,
-            Id::SUBSCRIBE | Id::PSUBSCRIBE | Id::SSUBSCRIBE | Id::PING | Id::QUIT | Id::RESET
-        ) || command.unsubscribes();
+    pub(crate) fn subscribe_mode_error(&self, command: &'static Command) -> Option<String> {
+        let is_allowed = matches!(command.id, Id::SUBSCRIBE | Id::PSUBSCRIBE | Id::SSUBSCRIBE)
+            || matches!(command.id, Id::PING | Id::QUIT | Id::RESET)
+            || command.unsubscribes();
         (!self.multi.is_in_exec && !is_allowed).then(|| {
             format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET \
@@ -120,7 +121,7 @@ impl Connection {
     }
 
     pub(crate) fn channels(&self, kind: Kind) -> Vec<Vec<u8>> {
-        self.subscriber.iter().flat_map(|own| &own.names[kind as usize]).cloned().collect()
+        self.subscriber.iter().flat_map(|own| &own.subscriptions[kind as usize]).cloned().collect()
     }
 
     /// Writes a subscribe or unsubscribe confirmation; no reply may be pending. As in Redis, `CLIENT REPLY` is ignored.

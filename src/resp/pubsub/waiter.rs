@@ -1,4 +1,4 @@
-//! The waiters for the broker's responses, and how those responses become replies.
+//! Requests that await a response from the Pub/Sub broker, and how each response becomes a client's reply.
 
 use sunstar_wire::pubsub::{ChannelFilter, PubSubReply};
 use sunstar_wire::resp::Writer;
@@ -16,37 +16,38 @@ const TOO_MANY_CLIENTS: &str =
 /// The party that waits for the broker's response.
 #[derive(Debug)]
 pub(crate) enum ResponseWaiter {
-    Command(DeferredReply, ReplyFormat),
+    ClientCommand(DeferredReply, ReplyFormat),
     Broadcast(Box<Broadcast>),
-    /// A command that is executed again once the response is stored in its connection's `Prefetch`.
+    /// The response is saved in the connection's `Prefetch`, and the command that needed it is then run again.
     RerunCommand(DeferredReply),
-    Subscription(Box<SubscribeAck>),
+    SubscribeAck(Box<SubscribeAck>),
     NoClient,
 }
 
-/// The replies to a `SUBSCRIBE`, held until all brokers of the node have received the filter `awaited_filter`.
+/// The replies to a `SUBSCRIBE`, held until all the node's Pub/Sub brokers know to send this core its channels.
 #[derive(Debug)]
 pub(crate) struct SubscribeAck {
     pub(super) reply: DeferredReply,
     pub(super) replies: Vec<u8>,
-    pub(super) awaited_filter: ChannelFilter,
+    pub(super) filter_awaiting_ack: ChannelFilter,
 }
 
 #[derive(Debug)]
 pub(crate) enum ReplyFormat {
     Count,
-    LongMessageCount,
+    LongMessageReceiverCount,
     Names,
-    NumberOfNames,
+    NameCount,
     SubscriberCounts(Vec<Vec<u8>>),
     /// The lines of `CLIENT LIST`. Each name in the answer is a client's ID in eight big-endian bytes, then its line.
     ClientList,
     /// The reply to `CLIENT KILL address`: `+OK` if a client was found.
-    ClientKill,
+    ClientKillByAddress,
 }
 
 impl ReplyFormat {
     pub(crate) fn write(&self, answers: &[PubSubReply], writer: &mut Writer<'_>) {
+        let count = || answers[0].match_count;
         match self {
             Self::SubscriberCounts(channels) => {
                 writer.array(2 * channels.len());
@@ -55,16 +56,16 @@ impl ReplyFormat {
                     writer.integer(answer.match_count.into());
                 }
             }
-            Self::Count | Self::LongMessageCount => writer.integer(answers[0].match_count.into()),
-            Self::ClientKill if answers[0].match_count == 0 => writer.error("ERR No such client"),
-            Self::ClientKill => writer.ok(),
+            Self::Count | Self::LongMessageReceiverCount => writer.integer(count().into()),
+            Self::ClientKillByAddress if count() == 0 => writer.error("ERR No such client"),
+            Self::ClientKillByAddress => writer.ok(),
             Self::ClientList if answers[0].is_partial => writer.error(TOO_MANY_CLIENTS),
             Self::ClientList => {
                 let lines = answers[0].names.iter().filter_map(|it| it.get(size_of::<u64>()..));
                 writer.verbatim_as(*b"txt", &lines.collect::<Vec<_>>().concat());
             }
             _ if answers[0].is_partial => writer.error(TOO_MANY_NAMES),
-            Self::NumberOfNames => writer.amount(answers[0].names.len()),
+            Self::NameCount => writer.amount(answers[0].names.len()),
             Self::Names => writer.texts(&answers[0].names),
         }
     }

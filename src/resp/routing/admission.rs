@@ -1,16 +1,16 @@
-//! Plans a command, checks that it may run beside the commands in flight, and starts its route.
+//! Chooses how to route a command, checks that it may run alongside the commands in flight, and starts it.
 
 use sunstar_commands::Command;
 
-use super::atomic::AtomicJob;
+use super::atomic::AtomicCommandJob;
 use super::multi_slot::MultiSlotJob;
 use super::state::Router;
 use crate::blocking::submit_blocking;
 use crate::connection::{Connection, ReplyShape};
 use crate::context::Context;
 use crate::plan::{
-    BlockingLocation, CallKind, CommandSummary, OwnedCommand, Plan, PlanContext, ReadValidation,
-    Route, Traits, plan_route,
+    BlockingWaitLocation, CommandSummary, OneGroupCallKind, OwnedCommand, Plan, PlanContext,
+    ReadConsistencyCheck, Route, Traits, plan_route,
 };
 use crate::protocol::{CROSS_SLOT, Verdict};
 
@@ -29,19 +29,19 @@ impl Router {
         work: CommandSummary<'_>,
     ) -> Result<Plan, Verdict> {
         if !state.mode().proxies()
-            && !work.has(Traits::KEYLESS)
+            && !work.has_any(Traits::KEYLESS)
             && work.has_one_slot()
             && let Some(moved) =
                 work.slots.first().and_then(|&it| cx.redirect(state, it, work.access_mode()))
         {
             return Err(cx.reject(state, command, &moved));
         }
-        let plan = self.plan_work(cx, state, work);
+        let plan = self.plan_command_route(cx, state, work);
         if plan.route == Route::CrossSlot {
             return Err(self.reject_cross_slot(cx, state, command, work));
         }
-        let plan = state.admit_plan(plan, work.traits).ok_or(Verdict::Wait)?;
-        if plan.reports_read_keys
+        let plan = state.try_admit_command(plan, work.traits).ok_or(Verdict::Wait)?;
+        if plan.reports_keys_read_by_scripts
             && let Some(tracking) = &mut state.tracking
         {
             tracking.changed_during_script.get_or_insert_default();
@@ -51,31 +51,31 @@ impl Router {
 
     #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
     #[inline(always)]
-    pub(super) fn plan_work(
+    pub(super) fn plan_command_route(
         &self,
         cx: &Context,
         state: &Connection,
         work: CommandSummary<'_>,
     ) -> Plan {
         let is_releasing_locks =
-            work.has(Traits::ANY_KEYS) && self.merger.is_releasing_locks(work.slots);
+            work.has_any(Traits::ANY_KEYS) && self.commit_batcher.is_releasing_locks(work.slots);
         plan_route(work, PlanContext { is_releasing_locks, ..self.plan_context(cx, state) })
     }
 
     #[inline]
     pub(crate) fn plan_context<'a>(&self, cx: &'a Context, state: &Connection) -> PlanContext<'a> {
         PlanContext {
-            view: &cx.view,
+            topology: &cx.topology,
             is_single_group: cx.is_single_group,
-            outages: &cx.outages,
+            group_outages: &cx.group_outages,
             rules: cx.rules,
-            policy: self.policy,
-            redis_mode: state.mode(),
+            routing_policy: self.policy,
+            listener_mode: state.mode(),
             call_bytes_max: cx.calls.client.call_max(),
             routing: state.batch.routing(),
             has_client_tracking: state.tracking.is_some(),
             tracks_script_reads: state.tracking.as_ref().is_some_and(|it| it.tracks_all_reads()),
-            supports_multi_slot: self.coordination.supports_multi_slot.get(),
+            supports_multi_slot: self.txn_context.supports_multi_slot.get(),
             is_releasing_locks: false,
         }
     }
@@ -88,8 +88,8 @@ impl Router {
         command: &'static Command,
         work: CommandSummary<'_>,
     ) -> Verdict {
-        // Log the remedy instead of replying with it, because libraries hide the reply and expect Redis' exact text.
-        let needs_warning = state.mode().proxies() && !cx.view.are_in_one_group(work.slots);
+        // Put the advice in the log, because client libraries hide the `CROSSSLOT` reply and expect Redis' exact text.
+        let needs_warning = state.mode().proxies() && !cx.topology.are_in_one_group(work.slots);
         if needs_warning && !self.has_warned_crossslot.replace(true) {
             tracing::warn!(
                 "a client gets CROSSSLOT because its keys are in several groups: give them the same {{tag}}, \
@@ -100,7 +100,7 @@ impl Router {
     }
 
     /// Routes a command and starts it, unless it must wait for the commands in flight or is rejected.
-    pub(crate) fn admit_and_begin(
+    pub(crate) fn admit_and_begin_command(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -126,9 +126,9 @@ impl Router {
         plan: Plan,
         work: OwnedCommand,
     ) -> Verdict {
-        let (slot, shared) = (work.slots[0], &self.coordination);
+        let (slot, shared) = (work.slots[0], &self.txn_context);
         match plan.route {
-            Route::OneGroup(CallKind::Plain) => {
+            Route::OneGroup(OneGroupCallKind::Plain) => {
                 let ticket = cx.submit_call(slot, work.to_call(), work.is_read());
                 cx.mark_call_in_flight(state, command, plan, shape, ticket)
             }
@@ -136,31 +136,30 @@ impl Router {
                 let pending = state.begin_call(command, plan.access, shape, cx.now);
                 state.enqueue(pending, true, slot, None, |calls| work.to_call().write_to(calls))
             }
-            Route::OneGroup(CallKind::MultiSlot { .. }) | Route::Split => {
+            Route::OneGroup(OneGroupCallKind::MultiSlot { .. }) | Route::SplitBySlot => {
                 let mut steps = cx.new_steps(state.mode(), 0);
                 let job = MultiSlotJob::begin(shared.clone(), plan, shape, work, &mut steps);
                 self.send_requests(cx, state, command, plan.effective_access(), job, steps.requests)
             }
-            Route::OneGroup(CallKind::Optimistic { .. })
-            | Route::ValidatedRead(ReadValidation::KeysUnchanged)
+            Route::OneGroup(OneGroupCallKind::Optimistic { .. })
+            | Route::CheckedMultiGroupRead(ReadConsistencyCheck::KeysUnchanged)
             | Route::Commit => {
                 let mut steps = cx.new_steps(state.mode(), 0);
-                let job = AtomicJob::begin(shared.clone(), plan, shape, work, &mut steps);
-                let requests = steps.requests;
-                let status =
-                    self.send_requests(cx, state, command, plan.effective_access(), job, requests);
+                let job = AtomicCommandJob::begin(shared.clone(), plan, shape, work, &mut steps);
+                let access = plan.effective_access();
+                let status = self.send_requests(cx, state, command, access, job, steps.requests);
                 if plan.is_pipelined() {
-                    state.batch.mark_shared_commit(plan.sharing);
+                    state.batch.mark_shared_commit(plan.commit_sharing);
                 }
                 status
             }
-            Route::Blocking(BlockingLocation::OneGroup { may_move_to_gateway }) => {
-                submit_blocking(cx, state, command, slot, may_move_to_gateway, &work.to_call())
+            Route::Blocking(BlockingWaitLocation::OneGroup { allows_cross_group_wait }) => {
+                submit_blocking(cx, state, command, slot, allows_cross_group_wait, &work.to_call())
             }
             Route::Local
             | Route::CrossSlot
-            | Route::ValidatedRead(_)
-            | Route::Blocking(BlockingLocation::Gateway) => {
+            | Route::CheckedMultiGroupRead(_)
+            | Route::Blocking(BlockingWaitLocation::Gateway) => {
                 unreachable!("{command:?} cannot begin as work: {plan:?}")
             }
         }

@@ -14,26 +14,27 @@ use sunstar_client::Rejection;
 use sunstar_txn::coordinator::Method;
 use sunstar_txn::{Answer, ReadKeys, Step as Kind, TRACK_READS_PREFIX};
 
-use super::commit::{CommitClients, CommitDriver, CommitRequest, Coordination};
-use super::stamped_read::{ReadOutcome, StampedRead};
+use super::commit::{CommitClients, CommitDriver, CommitRequest, TxnContext};
+use super::stamped_read::{ReadOutcome, VersionCheckedRead};
 use super::state::MultiStepJob;
 use crate::connection::{Connection, ReplyShape};
 use crate::plan::{
-    BatchingInfo, CALL_OVERHEAD_MAX, CallKind, CommitSharing, ExecReply, OwnedCommand, Plan, Route,
-    Step, Steps, Traits, hash_prefix_of, is_one_slot,
+    CALL_OVERHEAD_MAX, CommitBatchingInfo, CommitSharing, ExecReply, OneGroupCallKind,
+    OwnedCommand, Plan, Route, StepId, Steps, Traits, encode_script_hashes, is_one_slot,
 };
 use crate::protocol::{
-    BAD_REPLY, CallResult, Failure, Refusal, Rope, StepResult, UNANSWERED_WRITE,
+    BAD_REPLY, CallResult, Failure, Refusal, Rope, StepResult, UNANSWERED_WRITE_FAILURE,
 };
 
-/// An atomic command or transaction in flight: as an optimistic single-group call, a two-round read, or a commit.
+/// An atomic command or transaction in flight. It runs in a single group, as a lock-free read that is checked by a
+/// second read, or by two-phase commit.
 #[derive(Debug)]
-pub(super) struct AtomicJob {
-    shared: Rc<Coordination>,
+pub(super) struct AtomicCommandJob {
+    txn_context: Rc<TxnContext>,
     plan: Plan,
     reply_shape: ReplyShape,
-    work: OwnedCommand,
-    phase: AtomicPhase,
+    command: OwnedCommand,
+    phase: AtomicCommandPhase,
     /// The result of the command or transaction, from when it is known until it becomes the client's reply.
     outcome: Option<CallResult>,
     /// The merged reply of a lock-free cross-group read, used instead of `outcome`.
@@ -43,16 +44,16 @@ pub(super) struct AtomicJob {
 }
 
 #[derive(Debug)]
-enum AtomicPhase {
-    Optimistic,
-    Reading(Box<StampedRead>),
+enum AtomicCommandPhase {
+    TryingSingleGroup,
+    Reading(Box<VersionCheckedRead>),
     SharedCommit,
     Committing(Box<CommitDriver>),
 }
 
-impl AtomicJob {
+impl AtomicCommandJob {
     pub(super) fn begin(
-        shared: Rc<Coordination>,
+        shared: Rc<TxnContext>,
         plan: Plan,
         shape: ReplyShape,
         work: OwnedCommand,
@@ -61,23 +62,33 @@ impl AtomicJob {
         let mut atomic = Self::from_sent_call(shared, plan, shape, work);
         match plan.route {
             Route::OneGroup(_) => atomic.try_in_single_group(steps),
-            Route::ValidatedRead(_) if let Some(read) = StampedRead::begin(&atomic.work, steps) => {
-                atomic.phase = AtomicPhase::Reading(Box::new(read));
+            Route::CheckedMultiGroupRead(_)
+                if let Some(read) = VersionCheckedRead::begin(&atomic.command, steps) =>
+            {
+                atomic.phase = AtomicCommandPhase::Reading(Box::new(read));
             }
-            _ => atomic.commit(plan.sharing, steps),
+            _ => atomic.begin_cross_group_commit(plan.commit_sharing, steps),
         }
         atomic
     }
 
     /// Creates the job for a command that was already sent to the one group that seems to own all its keys.
     pub(super) const fn from_sent_call(
-        shared: Rc<Coordination>,
+        txn_context: Rc<TxnContext>,
         plan: Plan,
         reply_shape: ReplyShape,
-        work: OwnedCommand,
+        command: OwnedCommand,
     ) -> Self {
-        let (phase, was_misrouted) = (AtomicPhase::Optimistic, false);
-        Self { shared, plan, reply_shape, work, phase, outcome: None, reply: None, was_misrouted }
+        Self {
+            txn_context,
+            plan,
+            reply_shape,
+            command,
+            phase: AtomicCommandPhase::TryingSingleGroup,
+            outcome: None,
+            reply: None,
+            was_misrouted: false,
+        }
     }
 
     /// Returns the command's outcome, if it is known and `finish` has not yet turned it into the reply.
@@ -86,54 +97,62 @@ impl AtomicJob {
     }
 
     /// Returns the request prefix that asks which keys scripts have read, if `CLIENT TRACKING` needs that.
-    fn call_prefix(&self) -> Vec<u8> {
-        call_of(self.plan.reports_read_keys.then_some(TRACK_READS_PREFIX))
+    fn track_reads_prefix(&self) -> Vec<u8> {
+        call_of(self.plan.reports_keys_read_by_scripts.then_some(TRACK_READS_PREFIX))
     }
 
     fn try_in_single_group(&self, steps: &mut Steps<'_>) {
-        let work = &self.work;
-        // A call that is sent in chunks cannot be resent with its script sources, so it includes them at once.
+        let work = &self.command;
+        // Scripts are normally sent by hash, and resent in full if the group lacks them. A request uploaded in chunks
+        // cannot be resent that way, so it includes the sources from the start.
         let is_staged = work.size() + CALL_OVERHEAD_MAX > steps.call_bytes_max;
-        let by_hash = if is_staged { Vec::new() } else { work.sources.distinct() };
-        let sources =
-            if by_hash.is_empty() { work.sources.call_prefix() } else { hash_prefix_of(&by_hash) };
-        let mut head = [sources, Kind::Local.head(), self.call_prefix()].concat();
+        let by_hash = if is_staged { Vec::new() } else { work.script_sources.unique_sources() };
+        let sources = if by_hash.is_empty() {
+            work.script_sources.encode_as_call_prefix()
+        } else {
+            encode_script_hashes(&by_hash)
+        };
+        let mut head = [sources, Kind::Local.head(), self.track_reads_prefix()].concat();
         let is_across = work.has_flag(Traits::KEYSPACE) || !is_one_slot(&work.slots);
         Scope { is_across, ..Scope::default() }.write(&mut head);
-        let step = Step { slot: work.slots[0], tag: 0 };
-        steps.send(step, work.call_with_prefix(head), work.is_read());
-        steps.last_request().expect("sent just now").sources = by_hash;
+        let step = StepId { slot: work.slots[0], tag: 0 };
+        steps.send(step, work.encode_after_prefix(head), work.is_read());
+        steps.last_queued_request().expect("sent just now").script_sources = by_hash;
     }
 
-    fn commit(&mut self, sharing: CommitSharing, steps: &mut Steps<'_>) {
-        let (call, work) = (self.work.call_with_prefix(self.call_prefix()), &mut self.work);
-        let is_delegated = sharing == CommitSharing::ScriptInGroup;
-        let method = if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
+    fn begin_cross_group_commit(&mut self, sharing: CommitSharing, steps: &mut Steps<'_>) {
+        use CommitClients::{BlockedClientRetry, OneClient};
+        let (encoded_txn, work) =
+            (self.command.encode_after_prefix(self.track_reads_prefix()), &mut self.command);
+        let is_delegated = sharing == CommitSharing::SingleGroupScript;
+        let commit_method =
+            if is_delegated { Method::Delegated } else { work.commit_method(steps.rules) };
         let primary_slot = work.primary_slot;
         if sharing != CommitSharing::Never {
-            let merge = BatchingInfo {
+            let merge = CommitBatchingInfo {
                 slots: work.slots.clone(),
-                sources: work.sources.clone(),
-                method,
+                script_sources: work.script_sources.clone(),
+                commit_method,
                 has_watch_or_once: primary_slot.is_some() || !work.watched_keys.is_empty(),
                 primary_slot,
                 is_pipelined: self.plan.is_pipelined(),
             };
-            steps.queue_batchable_txn(call, merge);
-            self.phase = AtomicPhase::SharedCommit;
+            steps.queue_batchable_txn(encoded_txn, merge);
+            self.phase = AtomicCommandPhase::SharedCommit;
             return;
         }
         work.calls = Rope::default();
-        // A whole-keyspace command needs a primary slot (which decides the commit): only that can prepare slot ranges.
+        // A command such as `FLUSHALL` locks ranges of slots, which only the slot that decides the commit can arrange.
+        // So choose that primary slot now.
         let is_keyspace = work.has_flag(Traits::KEYSPACE);
         let primary_slot =
-            primary_slot.or(is_keyspace.then(|| self.shared.most_contested_slot(&work.slots)));
-        let call = (work.sources.call_prefix(), call);
-        let clients =
-            work.waiting_since.map_or(CommitClients::OneClient, CommitClients::WokenClient);
-        let request = CommitRequest { call, slots: &work.slots, primary_slot, method, clients };
-        let commit = CommitDriver::begin(self.shared.clone(), request, steps);
-        self.phase = AtomicPhase::Committing(Box::new(commit));
+            primary_slot.or(is_keyspace.then(|| self.txn_context.most_contested_slot(&work.slots)));
+        let encoded_txn = (work.script_sources.encode_as_call_prefix(), encoded_txn);
+        let clients = work.waiting_since.map_or(OneClient, BlockedClientRetry);
+        let request =
+            CommitRequest { encoded_txn, slots: &work.slots, primary_slot, commit_method, clients };
+        let commit = CommitDriver::begin(self.txn_context.clone(), request, steps);
+        self.phase = AtomicCommandPhase::Committing(Box::new(commit));
     }
 
     fn on_single_group_result(
@@ -145,32 +164,33 @@ impl AtomicJob {
             Ok((bytes, Some(Answer::Committed(_, reply)))) => {
                 return Some(Ok(bytes.slice_ref(reply)));
             }
-            Ok((_, Some(Answer::Foreign))) => self.was_misrouted = steps.has_later_command,
+            Ok((_, Some(Answer::Foreign))) => self.was_misrouted = steps.has_next_command_started,
             Ok(_) => return Some(Err(BAD_REPLY)),
-            // The group has not adopted the cluster version yet. Fall back to two-phase commit, which waits until it has.
+            // The group is not upgraded yet and rejects this request type. Use two-phase commit, which awaits the upgrade.
             Err(failure) if failure.is_unknown_call() => {}
             Err(_) => return Some(outcome),
         }
-        // Later pipelined commands can overtake only a write: no write is in flight alongside a read of undeclared slots.
-        let is_in_order = self.work.is_read()
-            || self.plan.is_exclusive
-            || self.plan.route == Route::OneGroup(CallKind::Optimistic { blocks_pipeline: true });
-        if !is_in_order && !steps.make_exclusive() {
-            return Some(Err(Refusal::OvertakenInPipeline.into()));
+        // Retrying as a two-phase commit must not let later pipelined commands overtake this one. A read is safe: if it
+        // may use any slot, the connection has no write in flight with it.
+        let chained = Route::OneGroup(OneGroupCallKind::Optimistic { blocks_pipeline: true });
+        let is_in_order =
+            self.command.is_read() || self.plan.is_exclusive || self.plan.route == chained;
+        if !is_in_order && !steps.try_make_exclusive() {
+            return Some(Err(Refusal::LaterCommandsAlreadyStarted.into()));
         }
-        self.commit(self.plan.sharing, steps);
+        self.begin_cross_group_commit(self.plan.commit_sharing, steps);
         None
     }
 
     fn end_read(&mut self, result: ReadOutcome, steps: &mut Steps<'_>) -> Option<CallResult> {
+        use ReadOutcome::{Replied, RetryAsTransaction};
         match result {
-            ReadOutcome::NeedsCommit => self.commit(self.plan.sharing, steps),
-            ReadOutcome::Replied(Err(failure)) => return Some(Err(failure)),
-            ReadOutcome::Replied(Ok(reply)) => {
-                self.shared.update_totals(|it| it.reads += 1);
-                // A blocking command inspects its attempt's outcome, so copy that short reply. Other replies may be too
-                // long to copy.
-                if self.work.has_flag(Traits::TRY) {
+            RetryAsTransaction => self.begin_cross_group_commit(self.plan.commit_sharing, steps),
+            Replied(Err(failure)) => return Some(Err(failure)),
+            Replied(Ok(reply)) => {
+                self.txn_context.update_cross_group_totals(|it| it.reads += 1);
+                // Copy only the short reply of a blocking command, which must inspect it. Other replies may be huge.
+                if self.command.has_flag(Traits::TRY) {
                     return Some(Ok(reply.with_bytes(<[u8]>::to_vec).into()));
                 }
                 self.reply = Some(ExecReply::Reply(reply));
@@ -179,12 +199,12 @@ impl AtomicJob {
         None
     }
 
-    /// Takes the keys that scripts have read off the end of the reply, and passes them to the connection's tracking.
+    /// A script's reply ends with a list of the keys that it read. Strips that list and records it for `CLIENT TRACKING`.
     fn extract_read_keys(&mut self, state: &mut Connection) {
         let whole = self.outcome.clone().and_then(Result::ok);
         let mut keys = Some(Vec::new());
         if let Some((bytes, (reply, read))) =
-            whole.as_ref().and_then(|it| Some((it, ReadKeys::split_reply(it)?)))
+            whole.as_ref().and_then(|it| Some((it, ReadKeys::split_reply_and_read_keys(it)?)))
         {
             (self.outcome, keys) = (Some(Ok(bytes.slice_ref(reply))), read);
         }
@@ -194,26 +214,25 @@ impl AtomicJob {
     }
 }
 
-impl MultiStepJob for AtomicJob {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+impl MultiStepJob for AtomicCommandJob {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+        use AtomicCommandPhase::{Committing, Reading, SharedCommit, TryingSingleGroup};
         let outcome = match &mut self.phase {
-            AtomicPhase::Optimistic => self.on_single_group_result(outcome, steps),
-            AtomicPhase::Reading(read) => {
-                let result = read.advance(&self.work, step, outcome, steps);
+            TryingSingleGroup => self.on_single_group_result(outcome, steps),
+            Reading(read) => {
+                let result = read.handle_outcome(&self.command, step, outcome, steps);
                 result.and_then(|result| self.end_read(result, steps))
             }
-            AtomicPhase::SharedCommit
-                if matches!(outcome, Err(Failure::Refused(Refusal::BatchFailed))) =>
-            {
-                self.commit(CommitSharing::Never, steps);
+            SharedCommit if matches!(outcome, Err(Failure::Refused(Refusal::BatchFailed))) => {
+                self.begin_cross_group_commit(CommitSharing::Never, steps);
                 None
             }
-            AtomicPhase::SharedCommit => Some(outcome),
-            AtomicPhase::Committing(commit) => commit.handle_outcome(step.slot, outcome, steps),
+            SharedCommit => Some(outcome),
+            Committing(commit) => commit.handle_outcome(step.slot, outcome, steps),
         };
         match outcome {
             // A read has no effect, so its failure is never reported as an unknown outcome.
-            Some(Err(failure)) if self.work.is_read() && failure == UNANSWERED_WRITE => {
+            Some(Err(failure)) if self.command.is_read() && failure == UNANSWERED_WRITE_FAILURE => {
                 self.outcome = Some(Err(Failure::Rejected(Rejection::TimedOut)));
             }
             Some(outcome) => self.outcome = Some(outcome),
@@ -223,14 +242,14 @@ impl MultiStepJob for AtomicJob {
     }
 
     fn check_invariants(&self) {
-        if let AtomicPhase::Committing(commit) = &self.phase {
+        if let AtomicCommandPhase::Committing(commit) = &self.phase {
             commit.check_invariants();
         }
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        if let AtomicPhase::Committing(commit) = &mut self.phase {
-            commit.handle_outages(steps);
+        if let AtomicCommandPhase::Committing(commit) = &mut self.phase {
+            commit.release_locks_if_group_down(steps);
         }
     }
 
@@ -239,13 +258,13 @@ impl MultiStepJob for AtomicJob {
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        if self.work.has_flag(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
+        if self.command.has_flag(Traits::TRY) && !state.record_attempt(self.outcome.as_ref()) {
             return None;
         }
-        if self.plan.reports_read_keys {
+        if self.plan.reports_keys_read_by_scripts {
             self.extract_read_keys(state);
         }
-        if self.was_misrouted && self.work.has_flag(Traits::ANY_KEYS) {
+        if self.was_misrouted && self.command.has_flag(Traits::ANY_KEYS) {
             state.batch.mark_multi_group();
         }
         let reply = self.reply.take();

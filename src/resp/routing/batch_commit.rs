@@ -4,24 +4,27 @@ use std::rc::Rc;
 
 use sunstar_base::Micros;
 
-use super::commit::{CommitDriver, CommitEvents, CommitRequest, JoinPolicy, Resource, SharedBatch};
+use super::commit::{
+    BatchAdmission, CommitDriver, CommitProgressEvents, CommitRequest, KeyOrPipeline,
+    TxnBatchHandle,
+};
 use super::state::{MultiStepJob, Router};
 use crate::context::Context;
 use crate::node::RedisMode;
-use crate::plan::{Step, Steps};
+use crate::plan::{StepId, Steps};
 use crate::protocol::{CallResult, Refusal, StepResult};
 
 /// How often a core deletes its commit decision records, in one batch. Individually, each would cost a disk write.
-const DECISION_CLEANUP_PERIOD: Micros = Micros::from_millis(20);
+const COMMIT_RECORD_CLEANUP_PERIOD: Micros = Micros::from_millis(20);
 
-/// The shared commit of a batch of transactions. It keeps running after its decision, to release its locks.
+/// One two-phase commit for a batch of transactions. It lives on after the outcome is known, to release its locks.
 #[derive(Debug)]
 struct BatchCommit {
-    commit: CommitDriver,
-    batch: SharedBatch,
-    events: Rc<CommitEvents>,
+    driver: CommitDriver,
+    batch: TxnBatchHandle,
+    commit_events: Rc<CommitProgressEvents>,
     /// The keys and pipelines that the batch's transactions still lock; filled in once the commit is decided.
-    locks: Vec<Resource>,
+    locks: Vec<KeyOrPipeline>,
     /// Whether the commit's result has been reported for the batch's transactions.
     is_decided: bool,
 }
@@ -29,36 +32,43 @@ struct BatchCommit {
 impl Router {
     /// Answers the transactions of decided batches, and starts the batches that are ready.
     pub(crate) fn advance_commit_batches(&mut self, cx: &mut Context) {
-        for batch in self.merger.events.stalled_batches.take() {
-            self.merger.suspend(&mut batch.borrow_mut());
+        for batch in self.commit_batcher.commit_events.stalled_batches.take() {
+            self.commit_batcher.suspend(&mut batch.borrow_mut());
         }
-        for (batch, outcome) in self.merger.events.decided_batches.take() {
+        for (batch, outcome) in self.commit_batcher.commit_events.decided_batches.take() {
             let is_committed = outcome.is_ok();
-            let members = self.merger.finish_batch(cx, batch, outcome);
+            let members = self.commit_batcher.finish_batch(cx, batch, outcome);
             // The statistics have counted the shared commit as one transaction, so add the batch's other transactions.
             let others = if is_committed { members.len() as u64 - 1 } else { 0 };
-            self.coordination.update_totals(|it| it.committed += others);
+            self.txn_context.update_cross_group_totals(|it| it.committed += others);
             for (member, outcome) in members {
-                self.handle_step(cx, member.job_id, member.step, outcome, member.pending);
+                let pending = member.pending_command;
+                self.handle_step(cx, member.job_id, member.step_id, outcome, pending);
             }
         }
 
-        for shared in self.merger.take_batches(cx.now) {
+        for shared in self.commit_batcher.take_batches(cx.now) {
             let mut batch = shared.borrow_mut();
             let (mut steps, slots) =
                 (cx.new_steps(RedisMode::Plain, 0), batch.slots().collect::<Vec<_>>());
             let request = CommitRequest {
-                call: batch.take_call().expect("it is new"),
+                encoded_txn: batch.take_request_if_changed().expect("it is new"),
                 slots: &slots,
                 primary_slot: batch.primary_slot,
-                method: batch.commit_method,
-                clients: batch.commit_clients(),
+                commit_method: batch.commit_method,
+                clients: batch.clients_sharing_commit(),
             };
-            let commit = CommitDriver::begin(self.coordination.clone(), request, &mut steps);
+            let driver = CommitDriver::begin(self.txn_context.clone(), request, &mut steps);
             drop(batch);
-            let (requests, events) = (steps.requests, self.merger.events.clone());
-            let mut job =
-                BatchCommit { commit, batch: shared, events, locks: Vec::new(), is_decided: false };
+            let (requests, commit_events) =
+                (steps.requests, self.commit_batcher.commit_events.clone());
+            let mut job = BatchCommit {
+                driver,
+                batch: shared,
+                commit_events,
+                locks: Vec::new(),
+                is_decided: false,
+            };
             job.report_progress();
             self.start_background_job(cx, job, requests);
         }
@@ -66,80 +76,82 @@ impl Router {
 }
 
 impl BatchCommit {
-    /// Passes the batch's transactions and the commit's outcome to the `CommitMerger`. Later calls do nothing.
-    fn report_decision(&mut self, outcome: CallResult) {
+    /// Queues the commit's outcome for the `TxnCommitBatcher`, with the transactions that shared it. Acts only once.
+    fn report_commit_outcome(&mut self, outcome: CallResult) {
         if !std::mem::replace(&mut self.is_decided, true) {
             let batch = self.batch.take();
-            self.locks.extend(batch.resources());
-            self.events.decided_batches.borrow_mut().push((batch, outcome));
+            self.locks.extend(batch.used_keys_and_pipelines());
+            self.commit_events.decided_batches.borrow_mut().push((batch, outcome));
         }
     }
 
-    /// Adds the transactions that joined the batch while its commit had released its locks to retry.
-    fn absorb_new_members(&mut self) {
+    /// Extends the commit to the transactions that joined the batch between two attempts, while it held no locks.
+    fn add_new_members(&mut self) {
         let mut batch = self.batch.borrow_mut();
-        if let Some(call) = batch.take_call() {
-            self.commit.replace_call(call, &batch.slots().collect::<Vec<_>>());
+        if let Some(call) = batch.take_request_if_changed() {
+            self.driver.replace_encoded_txn(call, &batch.slots().collect::<Vec<_>>());
         }
     }
 
-    /// Splits an overdue batch of unrelated transactions so that each retries alone, if it can still be aborted.
-    fn maybe_split(&mut self, steps: &mut Steps<'_>) {
-        if self.batch.borrow().delays_unrelated_txns(!self.commit.has_never_waited())
-            && self.commit.maybe_abandon(steps)
+    /// Aborts a shared commit that takes too long, if still possible, so that its unrelated transactions retry alone.
+    fn split_batch_if_overdue(&mut self, steps: &mut Steps<'_>) {
+        if self.batch.borrow().delays_unrelated_txns(!self.driver.is_unblocked_first_attempt())
+            && self.driver.maybe_abandon(steps)
         {
-            self.report_decision(Err(Refusal::BatchFailed.into()));
-            self.events.released_resources.borrow_mut().append(&mut self.locks);
+            self.report_commit_outcome(Err(Refusal::BatchFailed.into()));
+            self.commit_events.unlocked_keys_and_pipelines.borrow_mut().append(&mut self.locks);
         }
     }
 
     /// Reports the commit's progress, such as a stall or released locks, for other transactions that need its keys.
     fn report_progress(&mut self) {
-        let is_stalled = self.commit.is_stalled();
+        let is_stalled = self.driver.is_stalled();
         if is_stalled && self.batch.borrow().has_multiple_txns() {
-            // Split the batch, because some of its transactions may not need the group that is down.
-            self.commit.stop_retrying();
-            self.report_decision(Err(Refusal::BatchFailed.into()));
+            // A group is down. Give up the shared commit, so that transactions which do not need it can go on alone.
+            self.driver.stop_retrying();
+            self.report_commit_outcome(Err(Refusal::BatchFailed.into()));
         } else if is_stalled && !self.batch.borrow().is_suspended {
-            self.events.stalled_batches.borrow_mut().push(self.batch.clone());
+            self.commit_events.stalled_batches.borrow_mut().push(self.batch.clone());
         }
-        if is_stalled || self.commit.has_released_locks() {
-            self.events.released_resources.borrow_mut().append(&mut self.locks);
+        if is_stalled || self.driver.has_released_locks() {
+            self.commit_events.unlocked_keys_and_pipelines.borrow_mut().append(&mut self.locks);
         }
-        let is_open = self.commit.is_about_to_retry() && !self.batch.borrow().is_suspended;
-        self.batch.borrow_mut().join_policy =
-            if is_open { JoinPolicy::CompatibleOnly } else { JoinPolicy::Closed };
+        let is_open = self.driver.is_about_to_retry() && !self.batch.borrow().is_suspended;
+        self.batch.borrow_mut().admission =
+            if is_open { BatchAdmission::OnlyCompatibleTxns } else { BatchAdmission::Closed };
         let is_delayed = self.batch.borrow_mut().pool_state.as_mut().is_some_and(|pool| {
-            pool.has_restarted |= self.commit.is_about_to_retry();
-            !self.commit.has_never_waited() && std::mem::take(&mut pool.counts_as_in_flight)
+            pool.has_commit_restarted |= self.driver.is_about_to_retry();
+            !self.driver.is_unblocked_first_attempt()
+                && std::mem::take(&mut pool.counts_as_in_flight)
         });
-        self.events.has_open_batch.update(|it| it || is_open || is_delayed);
+        self.commit_events.has_open_batch.update(|it| it || is_open || is_delayed);
     }
 }
 
 impl MultiStepJob for BatchCommit {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
-        self.absorb_new_members();
-        if let Some(outcome) = self.commit.handle_outcome(step.slot, outcome, steps) {
-            self.report_decision(outcome);
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+        self.add_new_members();
+        if let Some(outcome) = self.driver.handle_outcome(step.slot, outcome, steps) {
+            self.report_commit_outcome(outcome);
         }
-        let pause = Micros(DECISION_CLEANUP_PERIOD.0 - steps.now.0 % DECISION_CLEANUP_PERIOD.0);
-        if let Some(last) = steps.last_request().filter(|_| self.commit.is_cleaning_up()) {
+        let pause =
+            Micros(COMMIT_RECORD_CLEANUP_PERIOD.0 - steps.now.0 % COMMIT_RECORD_CLEANUP_PERIOD.0);
+        if let Some(last) = steps.last_queued_request().filter(|_| self.driver.is_cleaning_up()) {
             last.delay = pause;
         }
-        self.maybe_split(steps);
+        self.split_batch_if_overdue(steps);
         self.report_progress();
         Ok(())
     }
 
     fn check_invariants(&self) {
-        self.commit.check_invariants();
+        self.driver.check_invariants();
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        self.absorb_new_members();
-        self.commit.handle_outages(steps);
-        self.maybe_split(steps);
+        self.add_new_members();
+        self.driver.release_locks_if_group_down(steps);
+        self.split_batch_if_overdue(steps);
         self.report_progress();
     }
 }

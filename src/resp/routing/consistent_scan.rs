@@ -17,13 +17,13 @@ use sunstar_base::scope::Scope;
 use sunstar_txn::{Answer, Step as Kind};
 use sunstar_wire::resp::{Reader, Token};
 
-use super::atomic::AtomicJob;
-use super::commit::Coordination;
+use super::atomic::AtomicCommandJob;
+use super::commit::TxnContext;
 use super::lock_aware_scan::LockAwareScan;
-use super::read_ahead::{ReadAhead, ReadAheadWindow};
+use super::read_ahead::{ReadAheadWindow, SlotRangeReadAhead};
 use super::state::MultiStepJob;
 use crate::connection::{Connection, ReplyShape};
-use crate::plan::{ExecReply, OwnedCommand, Plan, Step, Steps};
+use crate::plan::{ExecReply, OwnedCommand, Plan, StepId, Steps};
 use crate::protocol::{BAD_REPLY, CallResult, Failure, StepResult};
 
 /// The largest scan reply, in bytes, to retry atomically. A retry passes through the logs and blocks all clients.
@@ -31,32 +31,32 @@ const ATOMIC_RETRY_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug)]
 pub(super) struct ConsistentScan<J> {
-    coordination: Rc<Coordination>,
+    txn_context: Rc<TxnContext>,
     scan: LockAwareScan<J>,
     /// The plan for retrying the scan as a transaction; `None` once that has begun, or if a group's version is too old.
-    fallback: Option<(Plan, OwnedCommand)>,
+    txn_fallback_plan: Option<(Plan, OwnedCommand)>,
     phase: ScanPhase,
     /// The sum of the slots' version stamps before the scan. If it is unchanged afterwards, no key was added or removed.
-    stamp_sum: Option<u64>,
-    bytes: usize,
+    slot_version_sum: Option<u64>,
+    reply_bytes: usize,
 }
 
 #[derive(Debug)]
 enum ScanPhase {
-    VersionsBeforeScan(ReadAhead<VersionStampSum>),
+    VersionsBeforeScan(SlotRangeReadAhead<SlotVersionSum>),
     Scanning,
-    VersionsAfterScan(ReadAhead<VersionStampSum>),
-    Retrying(Box<AtomicJob>),
+    VersionsAfterScan(SlotRangeReadAhead<SlotVersionSum>),
+    Retrying(Box<AtomicCommandJob>),
     /// One of the scan's reads has failed, so the outcomes of the remaining reads are ignored.
     Failed,
 }
 
 impl<J: MultiStepJob> ConsistentScan<J> {
-    /// Starts a scan that compares the slots' versions before and after. `repeat`: the transaction to run if they
-    /// differ. `is_one_step`: skip the first versions, as one request suffices unless a slot is locked. If the scan
-    /// takes more, `repeat` runs.
+    /// Starts a keyspace scan that detects concurrent writes by comparing the slots' versions before and after it. If
+    /// they differ, the command reruns as the transaction `repeat`. With `is_one_step` the versions are not read, as
+    /// one request suffices unless a slot is locked; if the scan needs more, `repeat` runs.
     pub(super) fn begin(
-        coordination: Rc<Coordination>,
+        txn_context: Rc<TxnContext>,
         scan: LockAwareScan<J>,
         repeat: (Plan, OwnedCommand),
         is_one_step: bool,
@@ -66,44 +66,48 @@ impl<J: MultiStepJob> ConsistentScan<J> {
             scan.send(steps);
             ScanPhase::Scanning
         } else {
-            ScanPhase::VersionsBeforeScan(VersionStampSum::begin(steps))
+            ScanPhase::VersionsBeforeScan(SlotVersionSum::start_reading_versions(steps))
         };
-        Self { coordination, scan, fallback: Some(repeat), phase, stamp_sum: None, bytes: 0 }
+        let txn_fallback_plan = Some(repeat);
+        Self { txn_context, scan, txn_fallback_plan, phase, slot_version_sum: None, reply_bytes: 0 }
     }
 
-    /// Starts the next phase once the version stamps of all slots are read. `sum` is as in [`VersionStampSum`].
+    /// Continues after all slots' versions are read, which happens before and after the scan to detect changes during
+    /// it. `sum` is as in [`SlotVersionSum`].
     fn on_versions_read(&mut self, sum: Option<u64>, steps: &mut Steps<'_>) {
-        self.fallback.take_if(|_| sum.is_none());
+        self.txn_fallback_plan.take_if(|_| sum.is_none());
+        let has_changed = sum != self.slot_version_sum;
         if matches!(self.phase, ScanPhase::VersionsBeforeScan(_)) {
-            (self.stamp_sum, self.phase) = (sum, ScanPhase::Scanning);
+            (self.slot_version_sum, self.phase) = (sum, ScanPhase::Scanning);
             self.scan.send(steps);
-        } else if let Some((plan, work)) = self.fallback.take().filter(|_| sum != self.stamp_sum) {
-            let atomic =
-                AtomicJob::begin(self.coordination.clone(), plan, ReplyShape::Raw, work, steps);
+        } else if let Some((plan, work)) = self.txn_fallback_plan.take().filter(|_| has_changed) {
+            let shared = self.txn_context.clone();
+            let atomic = AtomicCommandJob::begin(shared, plan, ReplyShape::Raw, work, steps);
             self.phase = ScanPhase::Retrying(Box::new(atomic));
         }
     }
 
     fn handle_scan_step(
         &mut self,
-        step: Step,
+        step: StepId,
         outcome: CallResult,
         steps: &mut Steps<'_>,
     ) -> StepResult {
-        let is_first = self.bytes == 0;
-        self.bytes += outcome.as_ref().map_or(0, |reply| reply.len());
+        let is_first = self.reply_bytes == 0;
+        self.reply_bytes += outcome.as_ref().map_or(0, |reply| reply.len());
         self.scan.take(step, outcome, steps)?;
         // A scan of a single step is atomic anyway.
-        let is_final = is_first || self.bytes > ATOMIC_RETRY_BYTES_MAX || self.fallback.is_none();
-        if is_phase_done(steps) && !is_final {
-            self.phase = ScanPhase::VersionsAfterScan(VersionStampSum::begin(steps));
+        let is_final = is_first || self.reply_bytes > ATOMIC_RETRY_BYTES_MAX;
+        if is_phase_done(steps) && !is_final && self.txn_fallback_plan.is_some() {
+            self.phase =
+                ScanPhase::VersionsAfterScan(SlotVersionSum::start_reading_versions(steps));
         }
         Ok(())
     }
 }
 
 impl<J: MultiStepJob> MultiStepJob for ConsistentScan<J> {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         let result = match &mut self.phase {
             ScanPhase::VersionsBeforeScan(stamps) | ScanPhase::VersionsAfterScan(stamps) => {
                 let (result, sum) = (stamps.take(step, outcome, steps), stamps.job.0);
@@ -146,43 +150,43 @@ impl<J: MultiStepJob> MultiStepJob for ConsistentScan<J> {
 
 /// Whether no read of the current phase is left. The next phase would mistake a leftover read for one of its own.
 const fn is_phase_done(steps: &Steps<'_>) -> bool {
-    steps.in_flight == 0 && steps.requests.is_empty()
+    steps.in_flight_count == 0 && steps.requests.is_empty()
 }
 
-/// The running sum of the slots' version stamps; `None` if a group's cluster version has no transactions.
+/// A checksum of the set of keys, summed over all slots; `None` if a group's cluster version has no transactions.
 #[derive(Debug)]
-struct VersionStampSum(Option<u64>);
+struct SlotVersionSum(Option<u64>);
 
-impl VersionStampSum {
-    fn begin(steps: &mut Steps<'_>) -> ReadAhead<Self> {
-        request_version_stamp(Slot::default(), steps);
-        ReadAhead::new(Self(Some(0)), ReadAheadWindow::All)
+impl SlotVersionSum {
+    fn start_reading_versions(steps: &mut Steps<'_>) -> SlotRangeReadAhead<Self> {
+        request_slot_versions(Slot::default(), steps);
+        SlotRangeReadAhead::new(Self(Some(0)), ReadAheadWindow::AllSlotRanges)
     }
 }
 
-impl MultiStepJob for VersionStampSum {
-    fn take(&mut self, _: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+impl MultiStepJob for SlotVersionSum {
+    fn take(&mut self, _: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if outcome.as_ref().is_err_and(Failure::is_unknown_call) {
             self.0 = None;
             return Ok(());
         }
-        let (stamp, next) = decode_version_stamp(&outcome?).ok_or(BAD_REPLY)?;
+        let (stamp, next) = decode_version_and_next_slot(&outcome?).ok_or(BAD_REPLY)?;
         self.0 = self.0.map(|sum| sum.wrapping_add(stamp));
         if let Some(next) = next {
-            request_version_stamp(next, steps);
+            request_slot_versions(next, steps);
         }
         Ok(())
     }
 }
 
-/// Requests the version stamp of the slots from `slot` on, as far as its group owns them.
-fn request_version_stamp(slot: Slot, steps: &mut Steps<'_>) {
+/// Asks the owner of `slot` for one version number of its consecutive slots from there on, to detect changes.
+fn request_slot_versions(slot: Slot, steps: &mut Steps<'_>) {
     let count = Scope::of(steps.database).around(&call_of(["COUNTSLOTS", "0"]));
-    steps.send(Step { slot, tag: 0 }, [Kind::Peek.head(), count].concat(), true);
+    steps.send(StepId { slot, tag: 0 }, [Kind::Peek.head(), count].concat(), true);
 }
 
-/// Decodes the response to [`request_version_stamp`]: the version stamp, and the next slot to read.
-fn decode_version_stamp(answer: &[u8]) -> Option<(u64, Option<Slot>)> {
+/// Decodes the response to [`request_slot_versions`]: the version stamp, and the next slot to read.
+fn decode_version_and_next_slot(answer: &[u8]) -> Option<(u64, Option<Slot>)> {
     let Answer::Stamped(stamp, reply) = Answer::read(answer)? else { return None };
     let mut reader = Reader::new(reply);
     let [Ok(Token::Array(3)), Ok(Token::Integer(next))] = [(); 2].map(|()| reader.token()) else {

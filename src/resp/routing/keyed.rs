@@ -9,12 +9,14 @@ use sunstar_commands::{Command, Flags};
 use super::state::Router;
 use super::waiting::BlockingCommand;
 use crate::connection::{Connection, ReplyShape};
-use crate::context::{Context, build_call, write_call_prefix};
-use crate::plan::{BlockingLocation, CallKind, CommandSummary, OwnedCommand, Plan, Route, Traits};
+use crate::context::{Context, build_call, write_scope_and_name};
+use crate::plan::{
+    BlockingWaitLocation, CommandSummary, OneGroupCallKind, OwnedCommand, Plan, Route, Traits,
+};
 use crate::protocol::{Args, KeyError, Verdict, keys};
 
 /// The bytes that the prefix for `CLIENT NO-TOUCH` adds to a read's call.
-const NO_TOUCH_BYTES: usize = size_of::<u32>() + UNTOUCHED.len();
+const NO_TOUCH_PREFIX_BYTES: usize = size_of::<u32>() + UNTOUCHED.len();
 
 /// The key that a command is routed by, and the key's slot.
 #[derive(Clone, Copy)]
@@ -42,39 +44,40 @@ impl Router {
                 (args.at(0), Slot::of_key(args.at(0)))
             }
             Err(KeyError::CrossSlot) => {
-                return self.run_copied_command(cx, state, called, args, None);
+                return self.copy_and_begin_command(cx, state, called, args, None);
             }
             Err(error) => return cx.reject(state, called, &error.text()),
         };
         let (mut size, mut is_untouched) = (args.size(), false);
         if called.is_read() {
-            is_untouched = state.modes.no_touch && cx.rules.has_untouched_reads();
-            size += usize::from(is_untouched) * NO_TOUCH_BYTES;
-            traits |= Traits::DIRECT.only_if(is_untouched)
-                | Traits::UNLOGGED.only_if(is_untouched || !may_log_read(cx, state, args));
+            is_untouched = state.client_modes.no_touch && cx.rules.has_untouched_reads();
+            size += usize::from(is_untouched) * NO_TOUCH_PREFIX_BYTES;
+            traits |= Traits::DIRECT.or_empty_unless(is_untouched)
+                | Traits::UNLOGGED
+                    .or_empty_unless(is_untouched || !may_read_via_log(cx, state, args));
         }
         let plan =
             match self.admit(cx, state, called, CommandSummary { slots: &[slot], traits, size }) {
                 Ok(plan) => plan,
                 Err(status) => return status,
             };
-        let scope = state.mode().scope_of(called, state.modes.database);
+        let scope = state.mode().scope_of(called, state.client_modes.database);
         match plan.route {
-            Route::OneGroup(CallKind::Plain) if is_untouched => {
+            Route::OneGroup(OneGroupCallKind::Plain) if is_untouched => {
                 send_no_touch_read(cx, state, called, args, plan, slot, scope)
             }
-            Route::OneGroup(CallKind::Plain) => {
+            Route::OneGroup(OneGroupCallKind::Plain) => {
                 send_key_command(cx, state, called, args, plan, scope, RoutingKey { key, slot })
             }
             Route::LockedBatch => {
-                write_call_prefix(scope, called, &mut cx.calls.buffer);
+                write_scope_and_name(scope, called, &mut cx.calls.head_buffer);
                 add_to_locked_batch(cx, state, called, args, plan, traits, RoutingKey { key, slot })
             }
-            _ => self.run_copied_command(cx, state, called, args, Some(plan)),
+            _ => self.copy_and_begin_command(cx, state, called, args, Some(plan)),
         }
     }
 
-    /// Begins a subcommand such as `OBJECT ENCODING`, whose key follows both names. Statistics count it for its container.
+    /// Starts a subcommand whose key is its third word, as in `OBJECT ENCODING key`. Statistics count it as its parent.
     pub(crate) fn run_keyed_subcommand(
         &self,
         cx: &mut Context,
@@ -87,7 +90,7 @@ impl Router {
             Err(error) => return cx.reject(state, command, &error.text()),
         };
         let traits = Traits::from_command(subcommand, args) | Traits::DIRECT | Traits::UNLOGGED;
-        let scope = Scope::of(state.modes.database);
+        let scope = Scope::of(state.client_modes.database);
         let summary = CommandSummary { slots: &[slot], traits, size: args.size() };
         let routing_key = RoutingKey { key, slot };
         match self.admit(cx, state, command, summary) {
@@ -96,9 +99,9 @@ impl Router {
         }
     }
 
-    /// Starts a command that must be copied into its own buffer. `admitted`: its plan, if it was planned already.
+    /// Copies a command out of the input buffer and starts it. `admitted` is its routing plan, if it already has one.
     #[inline(never)]
-    fn run_copied_command(
+    fn copy_and_begin_command(
         &mut self,
         cx: &mut Context,
         state: &mut Connection,
@@ -108,13 +111,13 @@ impl Router {
     ) -> Verdict {
         let slots: Vec<_> = keys::command_keys(command, args).map(Slot::of_key).collect();
         let traits = Traits::from_command(command, args)
-            | Traits::from_slots(command, args, &slots)
-            | Traits::RESUMED.only_if(state.prefetch.is_some());
+            | Traits::from_key_slots(command, args, &slots)
+            | Traits::RESUMED.or_empty_unless(state.prefetched_data.is_some());
         let mut head = Vec::new();
-        write_call_prefix(Scope::of(state.modes.database), command, &mut head);
+        write_scope_and_name(Scope::of(state.client_modes.database), command, &mut head);
         let work = OwnedCommand::from_call(build_call(head, args.skip(1)), slots, traits);
         match admitted.map_or_else(|| self.admit(cx, state, command, work.summary()), Ok) {
-            Ok(Plan { route: Route::Blocking(BlockingLocation::Gateway), .. }) => {
+            Ok(Plan { route: Route::Blocking(BlockingWaitLocation::Gateway), .. }) => {
                 self.advance_wait(cx, state, &BlockingCommand::parse(state, command, args))
             }
             Ok(plan) => self.begin_planned_command(cx, state, command, ReplyShape::Raw, plan, work),
@@ -123,7 +126,7 @@ impl Router {
     }
 }
 
-/// Puts a command in flight as a plain call, or as the native operation that does the same.
+/// Sends a command to its group: as a Redis command, or as the equivalent operation of the native protocol.
 #[expect(clippy::inline_always, reason = "a plain command then keeps its plan in registers")]
 #[inline(always)]
 fn send_key_command(
@@ -135,7 +138,7 @@ fn send_key_command(
     scope: Scope,
     RoutingKey { key, slot }: RoutingKey<'_>,
 ) -> Verdict {
-    match cx.submit_keyed(command, plan.access, scope, key, slot, args) {
+    match cx.submit_single_slot(command, plan.access, scope, key, slot, args) {
         Ok((ticket, shape)) => cx.mark_call_in_flight(state, command, plan, shape, Ok(ticket)),
         Err(error) => cx.reject(state, command, &error),
     }
@@ -153,14 +156,15 @@ fn send_no_touch_read(
     scope: Scope,
 ) -> Verdict {
     let mut head = Vec::new();
-    write_call_prefix(scope, command, &mut head);
-    // A request that must run alone is sent in chunks through the Raft log, which does not support `NO-TOUCH`.
-    cx.calls.buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
+    write_scope_and_name(scope, command, &mut head);
+    // Omit `NO-TOUCH` for an exclusive request: it goes through the Raft log in chunks, where that is unsupported.
+    cx.calls.head_buffer = [call_of((!plan.is_exclusive).then_some(UNTOUCHED)), head].concat();
     let ticket = cx.submit_buffered_call(slot, args.skip(1), plan.access.mode);
     cx.mark_call_in_flight(state, command, plan, ReplyShape::Raw, ticket)
 }
 
-/// Queues a command in its connection's key-locking pipeline. Its encoded prefix must be in `calls.buffer`.
+/// Queues a command of a pipeline that locks its keys to stay in order across groups. `calls.head_buffer` must hold the
+/// encoded start of the command, to which the arguments are appended.
 #[inline(never)]
 fn add_to_locked_batch(
     cx: &Context,
@@ -176,19 +180,19 @@ fn add_to_locked_batch(
     let pending = state.begin_call(command, plan.access, ReplyShape::Raw, cx.now);
     let may_log = !traits.contains(Traits::UNLOGGED);
     state.enqueue(pending, may_log, slot, has_one_key.then_some(key), |calls| {
-        calls.extend_from_slice(&cx.calls.buffer);
+        calls.extend_from_slice(&cx.calls.head_buffer);
         args.iter_from(1).for_each(|it| push_argument(calls, it));
     })
 }
 
-/// Whether the connection's state and the command's size let a read go through the Raft log with pipelined writes.
+/// Whether a pipelined read may be put in the Raft log along with the writes, given its size and its connection.
 #[inline]
-fn may_log_read(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
-    // A read too long for the input buffer could not be retried if the group refused its log entry.
+fn may_read_via_log(cx: &Context, state: &Connection, args: Args<'_>) -> bool {
+    // Keep an oversized read out of the log: it is not in the input buffer, so it could not be retried if refused.
     !args.is_long_command()
-        && !state.batch.logged_reads.has_large_replies
-        // A caching client's own earlier write would invalidate what it has just read.
+        && !state.batch.reads_via_log.has_large_replies
+        // Not with `CLIENT TRACKING`: a write earlier in the batch would invalidate the value that the client just read.
         && state.tracking.is_none()
         // `CLIENT PAUSE WRITE` promises that clients add nothing to the log.
-        && cx.postponed.pause.is_none()
+        && cx.postponed_clients.active_client_pause.is_none()
 }

@@ -5,14 +5,14 @@ use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_commands::{Flags, Id};
 
-use super::atomic::AtomicJob;
+use super::atomic::AtomicCommandJob;
 use super::consistent_scan::ConsistentScan;
 use super::legacy_flush::LegacyFlush;
 use super::lock_aware_scan::LockAwareScan;
 use super::state::{MultiStepJob, Router};
 use crate::connection::{Connection, ReplyShape};
 use crate::context::{Context, build_call};
-use crate::plan::{OwnedCommand, ReadValidation, Route, Steps, Traits};
+use crate::plan::{OwnedCommand, ReadConsistencyCheck, Route, Steps, Traits};
 use crate::protocol::{Args, Verdict};
 
 impl Router {
@@ -25,30 +25,31 @@ impl Router {
         job: impl MultiStepJob + 'static,
         start: impl FnOnce(&mut Steps<'_>),
     ) -> Verdict {
-        let (command, database) = (state.command(), state.modes.database);
+        let (command, database) = (state.command(), state.client_modes.database);
         let traits = Traits::from_command(command, args) | Traits::KEYLESS;
-        // Slot 0 decides the commits of all whole-keyspace commands, so none of them locks another's deciding slot.
+        // Always record the commit decision in slot 0. With different slots, two commands that lock the whole keyspace
+        // could each lock the slot that the other needs in order to commit.
         let call = build_call(keyspace_prefix(database), args);
         let mut work = OwnedCommand::from_call(call, vec![Slot::default()], traits);
         let plan = match self.admit(cx, state, command, work.summary()) {
             Ok(plan) => plan,
             Err(status) => return status,
         };
-        let (access, shared) = (plan.effective_access(), self.coordination.clone());
+        let (access, shared) = (plan.effective_access(), self.txn_context.clone());
         let mut steps = cx.new_steps(state.mode(), database);
         match plan.route {
-            Route::Split => {
+            Route::SplitBySlot => {
                 start(&mut steps);
                 self.send_requests(cx, state, command, access, job, steps.requests)
             }
-            Route::ValidatedRead(ReadValidation::WaitForLocks) => {
+            Route::CheckedMultiGroupRead(ReadConsistencyCheck::WaitForLocks) => {
                 start(&mut steps);
-                let scan = LockAwareScan::from_started_job(job, &mut steps);
+                let scan = LockAwareScan::wrap_started_scan(job, &mut steps);
                 self.send_requests(cx, state, command, access, scan, steps.requests)
             }
-            Route::ValidatedRead(_) => {
+            Route::CheckedMultiGroupRead(_) => {
                 work.traits.remove(Traits::WALKS);
-                let repeat = (self.plan_work(cx, state, work.summary()), work);
+                let repeat = (self.plan_command_route(cx, state, work.summary()), work);
                 let scan = LockAwareScan::new(job, cx.new_steps(state.mode(), database), start);
                 let is_one_step = command.id == Id::DBSIZE && cx.is_single_group;
                 let validated =
@@ -58,7 +59,8 @@ impl Router {
             _ if command.has(Flags::PER_KEY) && !cx.rules.commits_without_limits() => {
                 let mut later = cx.new_steps(state.mode(), database);
                 start(&mut later);
-                let atomic = AtomicJob::begin(shared, plan, ReplyShape::Raw, work, &mut steps);
+                let atomic =
+                    AtomicCommandJob::begin(shared, plan, ReplyShape::Raw, work, &mut steps);
                 let flush = LegacyFlush::new(atomic, job, later.requests);
                 self.send_requests(cx, state, command, access, flush, steps.requests)
             }

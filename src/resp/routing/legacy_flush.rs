@@ -1,64 +1,71 @@
-//! At cluster version 4, a flush is first tried atomically. If it is too large (`commit/size_probes.rs`), it goes slot by slot.
+//! `FLUSHALL` and `FLUSHDB` at cluster version 4: tries one atomic transaction first, and flushes slot by slot if that
+//! is too large (`commit/size_probes.rs`).
 
-use super::atomic::AtomicJob;
+use super::atomic::AtomicCommandJob;
 use super::state::MultiStepJob;
 use crate::connection::Connection;
-use crate::plan::{ExecReply, Request, Step, Steps};
+use crate::plan::{ExecReply, StepId, StepRequest, Steps};
 use crate::protocol::{CallResult, Failure, Refusal, StepResult};
 
 #[derive(Debug)]
 pub(super) struct LegacyFlush<J> {
-    /// The atomic flush; `None` once it was refused and has released its locks.
-    atomic_job: Option<AtomicJob>,
+    /// The job that tries to flush all slots atomically; `None` once it was refused and has released its locks.
+    atomic_flush_job: Option<AtomicCommandJob>,
     per_slot_job: J,
     /// The first requests of the slot-by-slot flush, sent only if the atomic flush is too large.
-    first_steps: Vec<Request>,
+    first_fallback_steps: Vec<StepRequest>,
 }
 
 impl<J> LegacyFlush<J> {
-    /// Creates the job from an atomic flush, a fallback that flushes slot by slot, and the fallback's first steps.
-    pub(super) const fn new(atomic: AtomicJob, per_slot_job: J, first_steps: Vec<Request>) -> Self {
-        Self { atomic_job: Some(atomic), per_slot_job, first_steps }
+    /// Creates a job that tries `atomic` first. If that is too large, it runs `per_slot_job`, from `first_fallback_steps` on.
+    pub(super) const fn new(
+        atomic: AtomicCommandJob,
+        per_slot_job: J,
+        first_fallback_steps: Vec<StepRequest>,
+    ) -> Self {
+        Self { atomic_flush_job: Some(atomic), per_slot_job, first_fallback_steps }
     }
 }
 
 impl<J: MultiStepJob> MultiStepJob for LegacyFlush<J> {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
-        let Some(atomic) = &mut self.atomic_job else {
-            return self.per_slot_job.take(step, outcome, steps);
+    fn take(&mut self, call_id: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+        let Some(atomic) = &mut self.atomic_flush_job else {
+            return self.per_slot_job.take(call_id, outcome, steps);
         };
-        atomic.take(step, outcome, steps)?;
-        if is_too_large(atomic) && steps.in_flight == 0 && steps.last_request().is_none() {
-            self.atomic_job = None;
-            for Request { step, call, is_read, .. } in self.first_steps.drain(..) {
-                steps.send(step, call, is_read);
+        atomic.take(call_id, outcome, steps)?;
+        let is_refused = is_too_large_to_commit(atomic);
+        if is_refused && steps.in_flight_count == 0 && steps.last_queued_request().is_none() {
+            self.atomic_flush_job = None;
+            for request in self.first_fallback_steps.drain(..) {
+                steps.send(request.step_id, request.call, request.is_read);
             }
         }
         Ok(())
     }
 
     fn check_invariants(&self) {
-        self.atomic_job.iter().for_each(AtomicJob::check_invariants);
+        self.atomic_flush_job.iter().for_each(AtomicCommandJob::check_invariants);
     }
 
     fn review_outages(&mut self, steps: &mut Steps<'_>) {
-        if let Some(atomic) = &mut self.atomic_job {
+        if let Some(atomic) = &mut self.atomic_flush_job {
             atomic.review_outages(steps);
         }
     }
 
     fn has_reply(&self) -> bool {
-        self.atomic_job.as_ref().is_some_and(|it| it.has_reply() && !is_too_large(it))
+        let atomic = self.atomic_flush_job.as_ref();
+        atomic.is_some_and(|it| it.has_reply() && !is_too_large_to_commit(it))
     }
 
     fn finish(&mut self, state: &mut Connection) -> Option<ExecReply> {
-        match &mut self.atomic_job {
+        match &mut self.atomic_flush_job {
             Some(atomic) => atomic.finish(state),
             None => self.per_slot_job.finish(state),
         }
     }
 }
 
-fn is_too_large(atomic: &AtomicJob) -> bool {
+fn is_too_large_to_commit(atomic: &AtomicCommandJob) -> bool {
     matches!(atomic.outcome(), Some(Err(Failure::Refused(Refusal::TooLargeToCommit))))
 }

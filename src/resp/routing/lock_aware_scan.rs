@@ -10,7 +10,7 @@ use sunstar_txn::{Answer, Step as Kind};
 
 use super::state::MultiStepJob;
 use crate::connection::Connection;
-use crate::plan::{ExecReply, Step, Steps};
+use crate::plan::{ExecReply, StepId, Steps};
 use crate::protocol::{CallResult, Failure, Rope, StepResult};
 
 /// Wraps a keyspace scan, so that each of its reads waits for the key locks of earlier pipelines.
@@ -18,51 +18,52 @@ use crate::protocol::{CallResult, Failure, Rope, StepResult};
 pub(super) struct LockAwareScan<J> {
     job: J,
     /// Each read in flight, without the prefix that makes it wait for locks, kept for resending.
-    in_flight: BTreeMap<Step, Rope>,
+    in_flight: BTreeMap<StepId, Rope>,
 }
 
 impl<J> LockAwareScan<J> {
-    /// Wraps the scan `job`, and makes the first read that it has just queued wait for pipelines' key locks.
-    pub(super) fn from_started_job(job: J, steps: &mut Steps<'_>) -> Self {
+    /// Wraps a scan `job` whose first read is already queued, and makes that read wait for keys locked by pipelines.
+    pub(super) fn wrap_started_scan(job: J, steps: &mut Steps<'_>) -> Self {
         let mut scan = Self { job, in_flight: BTreeMap::new() };
-        scan.add_lock_waits(steps);
+        scan.make_requests_wait_for_locks(steps);
         scan
     }
 
     /// Wraps the scan `job`. Its first request, which `start` builds, is not sent until [`Self::send`].
     pub(super) fn new(job: J, mut steps: Steps<'_>, start: impl FnOnce(&mut Steps<'_>)) -> Self {
         start(&mut steps);
-        Self { job, in_flight: steps.requests.into_iter().map(|it| (it.step, it.call)).collect() }
+        let in_flight = steps.requests.into_iter().map(|it| (it.step_id, it.call)).collect();
+        Self { job, in_flight }
     }
 
     pub(super) fn send(&self, steps: &mut Steps<'_>) {
         for (&step, call) in &self.in_flight {
-            steps.send(step, with_lock_wait(call, &[]), true);
+            steps.send(step, wrap_to_wait_for_locks(call, &[]), true);
         }
     }
 
-    fn add_lock_waits(&mut self, steps: &mut Steps<'_>) {
+    fn make_requests_wait_for_locks(&mut self, steps: &mut Steps<'_>) {
         for request in &mut steps.requests {
-            let wrapped = with_lock_wait(&request.call, &[]);
-            self.in_flight.insert(request.step, std::mem::replace(&mut request.call, wrapped));
+            let wrapped = wrap_to_wait_for_locks(&request.call, &[]);
+            self.in_flight.insert(request.step_id, std::mem::replace(&mut request.call, wrapped));
         }
     }
 }
 
 impl<J: MultiStepJob> MultiStepJob for LockAwareScan<J> {
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult {
         if let Some(Answer::Claims(nonces)) = outcome.as_deref().ok().and_then(Answer::read)
             && let Some(call) = self.in_flight.get(&step)
         {
-            steps.send(step, with_lock_wait(call, nonces), true);
+            steps.send(step, wrap_to_wait_for_locks(call, nonces), true);
         } else if let Some(call) = self.in_flight.remove(&step)
             && outcome.as_ref().is_err_and(Failure::is_unknown_call)
         {
-            // A group with an earlier cluster version has no pipeline locks to wait for.
+            // The group's version is too old to know pipeline locks, so resend the request without waiting for them.
             steps.send(step, call, true);
         } else {
             self.job.take(step, outcome, steps)?;
-            self.add_lock_waits(steps);
+            self.make_requests_wait_for_locks(steps);
         }
         Ok(())
     }
@@ -76,10 +77,11 @@ impl<J: MultiStepJob> MultiStepJob for LockAwareScan<J> {
     }
 }
 
-/// Wraps `call` so that it waits for the locks with these `nonces`, or reports the current locks if `nonces` is empty.
-fn with_lock_wait(call: &Rope, nonces: &[u8]) -> Rope {
+/// Prefixes the read `call` so that the group runs it only once the locks with the IDs `nonces` are released. If
+/// `nonces` is empty, the group reports the locks that are currently held instead.
+fn wrap_to_wait_for_locks(call: &Rope, nonces: &[u8]) -> Rope {
     let mut past = Rope::from(Kind::Past.head());
-    push_argument(past.tail(), nonces);
+    push_argument(past.tail_buffer(), nonces);
     past.append(call);
     past
 }

@@ -7,30 +7,33 @@ use std::rc::Rc;
 
 use sunstar_base::{Slot, Time};
 
-use super::commit::{CommitMerger, Coordination};
+use super::commit::{TxnCommitBatcher, TxnContext};
 use super::local_scripts::SingleGroupScripts;
-use super::locked::Sequencer;
+use super::locked::PipelineSequencer;
 use crate::connection::{Connection, Pending, PopReply};
 use crate::context::Context;
 use crate::node::RedisMode;
-use crate::plan::{CrossGroupPolicy, ExecReply, OrderScope, Request, RoutingPolicy, Step, Steps};
+use crate::plan::{
+    CrossGroupPolicy, ExecReply, PipelineOrderScope, RoutingPolicy, StepId, StepRequest, Steps,
+};
 use crate::protocol::{CallResult, Failure, StepResult};
 
 /// Sends each command on its planned route, and holds the commands in flight that take several calls.
 #[derive(Debug)]
 pub(crate) struct Router {
     /// The multi-step commands in flight, by ID.
-    pub(super) running_jobs: BTreeMap<u64, RunningJob>,
+    pub(super) multi_step_jobs: BTreeMap<u64, RunningJob>,
     pub(super) single_group_scripts: SingleGroupScripts,
     pub(super) next_job_id: u64,
     /// The delayed requests to groups, by due time, each with the ID of its job.
-    pub(super) delayed_steps: BTreeMap<Time, Vec<(u64, Request, Pending)>>,
+    pub(super) delayed_steps: BTreeMap<Time, Vec<(u64, StepRequest, Pending)>>,
     /// The replies of blocking pops that ran as transactions, until `blocking` hands them to their clients.
-    pub(crate) popped_replies: Vec<(PopReply, Pending)>,
-    pub(crate) coordination: Rc<Coordination>,
-    pub(crate) merger: CommitMerger,
-    pub(crate) sequencer: Sequencer,
-    /// The unfinished transactions that the resolver has seen, by nonce and prepared slot (`None` for a decision).
+    pub(crate) blocking_pop_replies: Vec<(PopReply, Pending)>,
+    pub(crate) txn_context: Rc<TxnContext>,
+    pub(crate) commit_batcher: TxnCommitBatcher,
+    pub(crate) sequencer: PipelineSequencer,
+    /// The cross-group transactions that may need recovery, by transaction ID and the slot in which they are prepared.
+    /// The slot is `None` if what remains is the record of the commit decision.
     pub(super) unfinished_txns: BTreeMap<(u64, Option<Slot>), UnfinishedTxn>,
     pub(crate) policy: RoutingPolicy,
     pub(super) has_warned_crossslot: Cell<bool>,
@@ -46,40 +49,42 @@ pub(super) struct UnfinishedTxn {
 
 impl Router {
     pub(crate) fn new(cx: &Context) -> Self {
+        let txn_context = TxnContext::new(&cx.settings, &cx.topology, cx.budget.charge(0));
+        let cross_group = CrossGroupPolicy::SplitBySlot;
         Self {
-            running_jobs: BTreeMap::new(),
+            multi_step_jobs: BTreeMap::new(),
             single_group_scripts: SingleGroupScripts::default(),
             next_job_id: 0,
             delayed_steps: BTreeMap::new(),
-            popped_replies: Vec::new(),
-            coordination: Rc::new(Coordination::new(&cx.settings, &cx.view, cx.budget.charge(0))),
-            merger: CommitMerger::default(),
-            sequencer: Sequencer::default(),
+            blocking_pop_replies: Vec::new(),
+            txn_context: Rc::new(txn_context),
+            commit_batcher: TxnCommitBatcher::default(),
+            sequencer: PipelineSequencer::default(),
             unfinished_txns: BTreeMap::new(),
-            policy: RoutingPolicy { cross_group: CrossGroupPolicy::Split, orders_pipelines: true },
+            policy: RoutingPolicy { cross_group, keeps_pipeline_order: true },
             has_warned_crossslot: Cell::new(false),
         }
     }
 
-    /// Whether no command has calls left to send.
+    /// Whether no multi-step command, script or pipeline still has requests to send to a group.
     pub(crate) fn is_idle(&self) -> bool {
-        self.running_jobs.is_empty()
+        self.multi_step_jobs.is_empty()
             && self.single_group_scripts.is_empty()
             && self.sequencer.is_idle()
     }
 
     pub(crate) fn check_invariants(&self, cx: &Context) {
         self.sequencer.check_invariants(&cx.connections);
-        for (number, in_flight) in &self.running_jobs {
+        for (number, in_flight) in &self.multi_step_jobs {
             assert!(in_flight.pending_steps > 0, "multi-step command {number} waits for nothing");
             in_flight.job.check_invariants();
         }
     }
 
-    /// Returns how pipelined commands currently keep their order on a listener in this `mode`.
+    /// Returns the scope (slot or group) in which pipelined commands stay in order without locks, for clients in `mode`.
     #[inline]
-    pub(crate) fn pipeline_order(&self, cx: &Context, mode: RedisMode) -> OrderScope {
-        self.policy.ordering(mode, cx.rules, cx.view.map.groups.len())
+    pub(crate) fn pipeline_order_scope(&self, cx: &Context, mode: RedisMode) -> PipelineOrderScope {
+        self.policy.pipeline_order_scope(mode, cx.rules, cx.topology.map.groups.len())
     }
 }
 
@@ -87,15 +92,15 @@ impl Router {
 pub(crate) trait MultiStepJob: fmt::Debug {
     /// Handles the outcome of a step, and adds any further calls to `steps`. An error becomes the command's reply once
     /// its other steps have ended, and `finish` is then not called.
-    fn take(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult;
+    fn take(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) -> StepResult;
 
-    /// Stores any lasting results in the connection, and returns the reply. `None`: the command is executed again, and
-    /// replies then.
+    /// Ends the command: saves any state that the connection must keep, and returns the reply. `None` means that the
+    /// command is to be executed again, and that execution replies.
     fn finish(&mut self, _: &mut Connection) -> Option<ExecReply> {
         None
     }
 
-    /// Called when another group seems down. The command may add calls to `steps`, but cannot be answered here.
+    /// Tells a running command that one more group seems down. It may add requests to `steps`, but cannot reply yet.
     fn review_outages(&mut self, _: &mut Steps<'_>) {}
 
     fn check_invariants(&self) {}
@@ -111,7 +116,7 @@ pub(crate) struct RunningJob {
     pub(super) job: Box<dyn MultiStepJob>,
     /// The client's command, to which the steps belong.
     pub(super) client_command: Pending,
-    pub(super) redis_mode: RedisMode,
+    pub(super) listener_mode: RedisMode,
     pub(super) database: u8,
     pub(super) pending_steps: usize,
     pub(super) last_failure: Option<Failure>,
@@ -119,7 +124,7 @@ pub(crate) struct RunningJob {
     pub(super) is_answered: bool,
     /// The connection's number of commands in flight just after this one started. If it is higher now, later ones have
     /// started.
-    pub(super) in_flight_at_start: usize,
+    pub(super) commands_in_flight_at_start: usize,
 }
 
 impl RunningJob {
@@ -128,16 +133,16 @@ impl RunningJob {
         Self {
             job: Box::new(job),
             client_command,
-            redis_mode: RedisMode::Plain,
+            listener_mode: RedisMode::Plain,
             database: 0,
             pending_steps: 0,
             last_failure: None,
             is_answered: true,
-            in_flight_at_start: 0,
+            commands_in_flight_at_start: 0,
         }
     }
 
-    pub(super) fn handle_step(&mut self, step: Step, outcome: CallResult, steps: &mut Steps<'_>) {
+    pub(super) fn handle_step(&mut self, step: StepId, outcome: CallResult, steps: &mut Steps<'_>) {
         self.last_failure = self.job.take(step, outcome, steps).err().or(self.last_failure.take());
     }
 

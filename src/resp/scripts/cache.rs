@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sunstar_base::collections::Map;
 use sunstar_base::sources::Name;
 
-use super::program::Program;
+use super::program::ScriptOrFunction;
 use crate::plan::ScriptSource;
 
 /// The size in bytes above which the cache is emptied. The registry still has the scripts.
@@ -15,9 +15,9 @@ const SCRIPT_OVERHEAD: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache {
-    pub(crate) by_sha: Map<Name, Program>,
+    pub(crate) by_sha: Map<Name, ScriptOrFunction>,
     /// The scripts by their text, which saves `EVAL` computing the SHA-1.
-    pub(crate) by_source: Map<Arc<[u8]>, Program>,
+    pub(crate) by_source: Map<Arc<[u8]>, ScriptOrFunction>,
     bytes: usize,
 }
 
@@ -30,13 +30,14 @@ impl ScriptCache {
         self.insert(source).map(drop)
     }
 
-    pub(crate) fn insert(&mut self, source: &[u8]) -> Result<Program, String> {
+    pub(crate) fn insert(&mut self, source: &[u8]) -> Result<ScriptOrFunction, String> {
         sunstar_lua::check_syntax(source)?;
         if self.bytes > CACHE_BYTES_MAX {
             self.clear();
         }
         let flags = sunstar_lua::flags_of(source)?;
-        let program = Program { source: ScriptSource::new(source), function: None, flags };
+        let program =
+            ScriptOrFunction { source: ScriptSource::new(source), function_name: None, flags };
         self.bytes += source.len() + SCRIPT_OVERHEAD;
         self.by_sha.insert(program.source.name, program.clone());
         self.by_source.insert(program.source.text.clone(), program.clone());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::loader::LoadedLibrary;
-use super::program::Program;
+use super::program::ScriptOrFunction;
 use crate::plan::ScriptSource;
 
 /// A snapshot of the cluster's function libraries.
@@ -14,14 +14,15 @@ pub(crate) struct Libraries {
     pub(crate) version_tag: Vec<u8>,
     pub(crate) loaded: Vec<LoadedLibrary>,
     /// The functions of all libraries, by their names in lower case.
-    pub(crate) functions: BTreeMap<Vec<u8>, Program>,
+    pub(crate) functions: BTreeMap<Vec<u8>, ScriptOrFunction>,
 }
 
-/// One connection's snapshot of the libraries. The core's copy could be older, because responses may be reordered.
+/// The function libraries as fetched for one connection. It cannot use the core's shared copy, which a late response
+/// may have replaced with an older version.
 #[derive(Debug, Default)]
 pub(crate) struct LibrarySnapshot {
     pub(crate) libraries: Rc<Libraries>,
-    /// Whether the snapshot is still valid: the client has sent nothing and changed no library since it was requested.
+    /// Whether this copy may still be used: since it was requested, the client has sent nothing and changed no library.
     pub(crate) are_current: bool,
 }
 
@@ -31,8 +32,9 @@ impl Libraries {
         for (library, source) in &loaded {
             let source = ScriptSource::new(source);
             for it in &library.functions {
-                let function = Some(it.name[..].into());
-                let program = Program { source: source.clone(), function, flags: it.flags };
+                let function_name = Some(it.name[..].into());
+                let program =
+                    ScriptOrFunction { source: source.clone(), function_name, flags: it.flags };
                 functions.insert(it.name.as_bytes().to_ascii_lowercase(), program);
             }
         }

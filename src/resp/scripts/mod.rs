@@ -8,5 +8,5 @@ mod state;
 
 pub(crate) use libraries::{Libraries, LibrarySnapshot};
 pub(crate) use loader::LoadedLibrary;
-pub(crate) use program::Program;
+pub(crate) use program::ScriptOrFunction;
 pub(crate) use state::Scripts;

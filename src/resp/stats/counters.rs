@@ -42,7 +42,7 @@ pub(crate) struct Statistics {
     pub(crate) errors: BTreeMap<String, u64>,
     pub(crate) commands: u64,
     /// The totals when the current second began, and when that was.
-    rate_baseline: (RateCounters, Time),
+    totals_at_start_of_second: (RateCounters, Time),
     /// The rates during the last full second.
     pub(crate) rates_per_second: RateCounters,
     pub(crate) accepted_connections: u64,
@@ -81,17 +81,17 @@ pub struct GatewayTotals {
 pub struct CrossGroupTotals {
     /// Transactions across groups that have committed.
     pub committed: u64,
-    /// Pipelined commands that were kept in order between slots, also within one group.
-    pub ordered_commands: u64,
+    /// The number of pipelined commands whose order was enforced across slots, whether of one group or of several.
+    pub cross_slot_ordered_commands: u64,
     /// Reads across groups that needed no lock.
     pub reads: u64,
-    /// How often a transaction or locked batch hit a lock, or a transaction was aborted as abandoned.
+    /// How often a transaction or pipeline found a key locked, or a transaction was aborted because it seemed abandoned.
     pub conflicts: u64,
-    /// Abandoned transactions that the gateway has finished by asking their primary slots.
-    pub resolved_abandoned: u64,
-    /// Slots that keep the record of a prepared transaction, in the groups that the gateway's core leads.
-    pub prepared_slots: u64,
-    /// For how many milliseconds the oldest of `prepared_slots` is known to have been prepared.
+    /// The number of transactions, abandoned by their coordinators, that this gateway has committed or aborted.
+    pub abandoned_txns_resolved: u64,
+    /// The number of slots that store a prepared (two-phase commit) transaction, in the groups that this core leads.
+    pub slots_with_prepared_txns: u64,
+    /// For how many milliseconds the oldest of `slots_with_prepared_txns` is known to have been prepared.
     pub oldest_prepare_ms: u64,
 }
 
@@ -155,19 +155,19 @@ impl Statistics {
 
     /// When `tick` is due; `None` while the rates are zero and stay so.
     pub(crate) fn next_sample(&self) -> Option<Time> {
-        let (before, at) = self.rate_baseline;
+        let (before, at) = self.totals_at_start_of_second;
         let is_quiet = before == self.rate_counters();
         (!is_quiet || self.rates_per_second != RateCounters::default())
             .then(|| at + SAMPLE_INTERVAL)
     }
 
     pub(crate) fn tick(&mut self, now: Time) {
-        let (before, at) = self.rate_baseline;
+        let (before, at) = self.totals_at_start_of_second;
         let passed = now.since(at).0;
         if passed >= SAMPLE_INTERVAL.0 {
             let sample = self.rate_counters();
             self.rates_per_second = from_fn(|it| (sample[it] - before[it]) * 1_000_000 / passed);
-            self.rate_baseline = (sample, now);
+            self.totals_at_start_of_second = (sample, now);
         }
     }
 
@@ -178,28 +178,27 @@ impl Statistics {
     /// Resets the counters. `stats` becomes the baseline for the counts of expired and evicted keys.
     pub(crate) fn reset(&mut self, stats: &NodeStats) {
         let (expired_keys, evicted_keys) = (stats.expired_keys, stats.evicted_keys);
-        let rate_baseline = (RateCounters::default(), self.rate_baseline.1);
-        *self = Self { rate_baseline, expired_keys, evicted_keys, ..Self::new() };
+        let totals_at_start_of_second = (RateCounters::default(), self.totals_at_start_of_second.1);
+        *self = Self { totals_at_start_of_second, expired_keys, evicted_keys, ..Self::new() };
     }
 
     #[inline]
     pub(crate) fn record_lookups(&mut self, shape: ReplyShape, applied: &Applied<'_>) {
         match shape {
-            ReplyShape::Value if applied.effect == Effect::Done => self.hits += 1,
-            ReplyShape::Value => self.misses += 1,
+            ReplyShape::ValueOrNull if applied.effect == Effect::Done => self.hits += 1,
+            ReplyShape::ValueOrNull => self.misses += 1,
             ReplyShape::Raw
             | ReplyShape::Transaction
-            | ReplyShape::PartialExec
+            | ReplyShape::PartOfExecReplies
             | ReplyShape::JobStep { .. } => {
-                // After a wait for a lock, the number is the negative marker `Applied::SERVED` instead of hit and miss
-                // counts.
+                // `number` packs the hit and miss counts, but is negative (`Applied::SERVED`) after a lock wait.
                 self.add_lookups(applied.number.max(0));
             }
-            // The pipeline `Sequencer` counts its own key hits and misses, because it discards some of its reads.
+            // Count no hits or misses here for cross-group pipelines: `PipelineSequencer` counts only the reads that it keeps.
             ReplyShape::Ok
             | ReplyShape::Number
-            | ReplyShape::Watcher
-            | ReplyShape::ToSequencer(_) => {}
+            | ReplyShape::ToKeyWatcher
+            | ReplyShape::ToPipelineSequencer(_) => {}
         }
     }
 
@@ -228,29 +227,24 @@ impl Statistics {
         }
         self.rates_per_second =
             from_fn(|it| self.rates_per_second[it] + other.rates_per_second[it]);
-        for (own, other) in [
-            (&mut self.bytes_in, other.bytes_in),
-            (&mut self.bytes_out, other.bytes_out),
-            (&mut self.commands, other.commands),
-            (&mut self.hits, other.hits),
-            (&mut self.misses, other.misses),
-            (&mut self.expired_keys, other.expired_keys),
-            (&mut self.evicted_keys, other.evicted_keys),
-            (&mut self.socket_reads, other.socket_reads),
-            (&mut self.socket_writes, other.socket_writes),
-            (&mut self.accepted_connections, other.accepted_connections),
-            (&mut self.refused_connections, other.refused_connections),
-        ] {
-            *own += other;
-        }
+        self.bytes_in += other.bytes_in;
+        self.bytes_out += other.bytes_out;
+        self.commands += other.commands;
+        self.hits += other.hits;
+        self.misses += other.misses;
+        self.expired_keys += other.expired_keys;
+        self.evicted_keys += other.evicted_keys;
+        self.socket_reads += other.socket_reads;
+        self.socket_writes += other.socket_writes;
+        self.accepted_connections += other.accepted_connections;
+        self.refused_connections += other.refused_connections;
     }
 
     /// Returns the name and counters of each command that was used. Subcommands come last.
     pub(crate) fn used_commands(&self) -> impl Iterator<Item = (&str, &CommandCounters)> {
         let all =
             Command::all_with_subcommands().map(|it| (it.name, &self.per_command[it.id.index()]));
-        let mut sent: Vec<_> =
-            all.filter(|(_, counters)| counters.calls + counters.rejected > 0).collect();
+        let mut sent: Vec<_> = all.filter(|(_, it)| it.calls + it.rejected > 0).collect();
         sent.cold_sort_by_key(|&(name, _)| (name.contains('|'), name));
         sent.into_iter()
     }

@@ -6,38 +6,38 @@ use sunstar_commands::Command;
 use super::counters::Statistics;
 use super::latency::{Latencies, Timing};
 use super::slow_log::SlowLog;
-use crate::connection::{Connection, LogArgs};
-use crate::node::{Parameter, Parameters};
+use crate::connection::{Connection, RedactedCommandArgs};
+use crate::node::{NodeParameters, Parameter};
 use crate::protocol::Args;
 
 /// A core's statistics, slow log and latency samples, and the parameters of `CONFIG SET`.
 #[derive(Debug)]
 pub(crate) struct Stats {
-    pub(crate) parameters: Parameters,
+    pub(crate) node_parameters: NodeParameters,
     pub(crate) statistics: Statistics,
     pub(crate) slow_log: SlowLog,
     pub(crate) latencies: Latencies,
     /// The most bytes of state that the node was seen to hold.
     pub(crate) peak_bytes: u64,
-    /// The counter behind `CrossGroupTotals::ordered_commands`. `CONFIG RESETSTAT` leaves it alone.
-    pub(crate) ordered_commands: u64,
+    /// The counter behind `CrossGroupTotals::cross_slot_ordered_commands`. `CONFIG RESETSTAT` leaves it alone.
+    pub(crate) cross_slot_ordered_commands: u64,
 }
 
 impl Stats {
     pub(crate) fn new(core: u16, smp: u16) -> Self {
         Self {
-            parameters: Parameters::default(),
+            node_parameters: NodeParameters::default(),
             statistics: Statistics::new(),
             slow_log: SlowLog::new(core, smp),
             latencies: Latencies::default(),
             peak_bytes: 0,
-            ordered_commands: 0,
+            cross_slot_ordered_commands: 0,
         }
     }
 
     /// Whether the slow log is on, so that the arguments of commands in flight have to be kept.
     pub(crate) const fn is_slow_log_on(&self) -> bool {
-        self.parameters.get(Parameter::SlowLogMicros) >= 0
+        self.node_parameters.get(Parameter::SlowLogMicros) >= 0
     }
 
     /// Records a completed command in the statistics and the slow log. `position` is its reply's position.
@@ -49,11 +49,10 @@ impl Stats {
         timing: Timing,
     ) {
         self.record_command(state, command, timing);
+        let config = &self.node_parameters;
         if self.is_slow(timing.elapsed)
-            && self
-                .slow_log
-                .should_log(timing.end, self.parameters.get_u64(Parameter::SlowCommandsMax))
-            && let Some(args) = state.batch.logged_args.get(position)
+            && self.slow_log.should_log(timing.end, config.get_u64(Parameter::SlowCommandsMax))
+            && let Some(args) = state.batch.slow_log_args.get(position)
         {
             self.log_slow(timing, state, args);
         }
@@ -67,9 +66,10 @@ impl Stats {
         args: Args<'_>,
         end: WallTime,
     ) {
-        self.record_command(state, called, Timing { end, elapsed: Micros(0) });
+        let timing = Timing { end, elapsed: Micros(0) };
+        self.record_command(state, called, timing);
         if self.is_slow(Micros(0)) {
-            self.log_slow(Timing { end, elapsed: Micros(0) }, state, LogArgs::new(called.id, args));
+            self.log_slow(timing, state, RedactedCommandArgs::new(called.id, args));
         }
     }
 
@@ -83,19 +83,19 @@ impl Stats {
 
     fn record_command(&mut self, state: &mut Connection, command: &'static Command, when: Timing) {
         let failed = self.record_error(state);
-        let tracks_latency = self.parameters.get(Parameter::LatencyTracking) != 0;
+        let tracks_latency = self.node_parameters.get(Parameter::LatencyTracking) != 0;
         self.statistics.record_call(command, when.elapsed, failed, tracks_latency);
-        let threshold = self.parameters.get_u64(Parameter::LatencyThresholdMs);
+        let threshold = self.node_parameters.get_u64(Parameter::LatencyThresholdMs);
         self.latencies.sample(command, when, threshold);
     }
 
     fn is_slow(&self, took: Micros) -> bool {
-        u64::try_from(self.parameters.get(Parameter::SlowLogMicros))
+        u64::try_from(self.node_parameters.get(Parameter::SlowLogMicros))
             .is_ok_and(|slow| took.0 >= slow)
     }
 
-    fn log_slow(&mut self, timing: Timing, state: &Connection, args: LogArgs) {
-        let max = self.parameters.get_u64(Parameter::SlowCommandsMax);
+    fn log_slow(&mut self, timing: Timing, state: &Connection, args: RedactedCommandArgs) {
+        let max = self.node_parameters.get_u64(Parameter::SlowCommandsMax);
         self.slow_log.push(timing, &state.client, args, max);
     }
 }

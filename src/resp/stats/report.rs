@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use sunstar_base::call::arguments_of;
 use sunstar_base::scope::unscoped;
 use sunstar_commands::{Command, Id};
-use sunstar_txn::envelope::strip_once_envelope;
+use sunstar_txn::envelope::strip_at_most_once_envelope;
 
 use super::counters::Statistics;
 use crate::node::NodeStats;
@@ -27,7 +27,7 @@ pub(crate) struct StatsReport {
     pub(crate) statistics: Statistics,
     /// The keys, memory and log of the core's replicas.
     pub(crate) node_stats: NodeStats,
-    /// The most bytes of state that the core has seen the node hold.
+    /// The peak size in bytes of all state machines on the node, as observed by this core.
     pub(crate) peak_bytes: u64,
     pub(crate) clients: usize,
     /// Clients whose commands are held back or wait for an element.
@@ -44,7 +44,7 @@ pub(crate) struct StatsReport {
     /// Commands, keys and channels that users were denied.
     pub(crate) acl_denials: [u64; 3],
     /// The numbers of scripts, libraries and functions on the core that answers `INFO`.
-    pub(crate) scripts: [usize; 3],
+    pub(crate) script_and_function_counts: [usize; 3],
 }
 
 impl StatsReport {
@@ -55,20 +55,20 @@ impl StatsReport {
         self.clients += other.clients;
         self.blocked_clients += other.blocked_clients;
         self.client_bytes += other.client_bytes;
-        self.largest_client_buffers.0 =
-            self.largest_client_buffers.0.max(other.largest_client_buffers.0);
-        self.largest_client_buffers.1 =
-            self.largest_client_buffers.1.max(other.largest_client_buffers.1);
+        let (own, theirs) = (self.largest_client_buffers, other.largest_client_buffers);
+        self.largest_client_buffers = (own.0.max(theirs.0), own.1.max(theirs.1));
         self.watch_counts.0 += other.watch_counts.0;
         self.watch_counts.1 += other.watch_counts.1;
         self.tracking.clients += other.tracking.clients;
         self.tracking.keys += other.tracking.keys;
         self.tracking.readers += other.tracking.readers;
         self.tracking.prefixes += other.tracking.prefixes;
-        self.blocking_counts.key_hashes.extend(other.blocking_counts.key_hashes);
-        self.blocking_counts.stream_hashes.extend(other.blocking_counts.stream_hashes);
+        let blocking = &mut self.blocking_counts;
+        blocking.awaited_key_hashes.extend(other.blocking_counts.awaited_key_hashes);
+        blocking.xreadgroup_key_hashes.extend(other.blocking_counts.xreadgroup_key_hashes);
         self.pubsub.clients += other.pubsub.clients;
-        self.pubsub.hashes.iter_mut().zip(other.pubsub.hashes).for_each(|(own, it)| own.extend(it));
+        let hashes = self.pubsub.channel_name_hashes.iter_mut();
+        hashes.zip(other.pubsub.channel_name_hashes).for_each(|(own, it)| own.extend(it));
         self.acl_denials = std::array::from_fn(|at| self.acl_denials[at] + other.acl_denials[at]);
         self
     }
@@ -79,23 +79,23 @@ impl StatsReport {
 pub(crate) struct PubSubCounts {
     pub(crate) clients: u64,
     /// Hashes of the subscribed channels, patterns and shard channels, so that one on several cores counts once.
-    pub(crate) hashes: [BTreeSet<u64>; 3],
+    pub(crate) channel_name_hashes: [BTreeSet<u64>; 3],
 }
 
 /// The keys that blocked clients wait for, for `INFO`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BlockingCounts {
-    /// Hashes of the keys with their databases, so that one which several wait for counts once.
-    pub(crate) key_hashes: BTreeSet<u64>,
+    /// A hash of each database and key that clients are blocked on. A key with several blocked clients counts once.
+    pub(crate) awaited_key_hashes: BTreeSet<u64>,
     /// The hashes of the keys whose removal ends a wait: the streams of `XREADGROUP`.
-    pub(crate) stream_hashes: BTreeSet<u64>,
+    pub(crate) xreadgroup_key_hashes: BTreeSet<u64>,
 }
 
 impl BlockingCounts {
     /// Adds the keys of the blocking `call` of a client in this database.
-    pub(crate) fn add_call_keys(&mut self, database: u8, call: &[u8]) {
+    pub(crate) fn add_blocking_command_keys(&mut self, database: u8, call: &[u8]) {
         let args = arguments_of(call).unwrap_or_default();
-        let args = strip_once_envelope(unscoped(&args));
+        let args = strip_at_most_once_envelope(unscoped(&args));
         let command = args.first().and_then(|name| Command::by_name(name));
         let Some(command) = command.filter(|it| it.arity_ok(args.len())) else { return };
         // `BLMOVE` and `BRPOPLPUSH` block only on their source key, so skip the destination.
@@ -103,8 +103,8 @@ impl BlockingCounts {
         for at in command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at])).take(count)
         {
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((database, args[at]));
-            self.key_hashes.insert(hash);
-            self.stream_hashes.extend((command.id == Id::XREADGROUP).then_some(hash));
+            self.awaited_key_hashes.insert(hash);
+            self.xreadgroup_key_hashes.extend((command.id == Id::XREADGROUP).then_some(hash));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use sunstar_base::{Micros, WallTime};
 
 use super::latency::Timing;
-use crate::connection::{Client, LogArgs};
+use crate::connection::{Client, RedactedCommandArgs};
 
 /// The maximum bytes of a client's name in an entry. Names may be up to a megabyte long.
 const CLIENT_NAME_MAX: usize = 1 << 10;
@@ -17,7 +17,7 @@ pub(crate) struct SlowCommand {
     pub(crate) id: u64,
     pub(crate) time: WallTime,
     pub(crate) duration: Micros,
-    pub(crate) args: LogArgs,
+    pub(crate) args: RedactedCommandArgs,
     pub(crate) client_address: SocketAddr,
     pub(crate) client_name: Vec<u8>,
 }
@@ -36,8 +36,8 @@ impl SlowLog {
         Self { commands: VecDeque::new(), next_id: u64::from(core), id_step: u64::from(smp) }
     }
 
-    /// Whether to log a slow command that ends at `at`. At most `max` are logged per timestamp, as most are slow under
-    /// load.
+    /// Whether to log a slow command that ends at `at`. Not if all `max` entries of the slow log already have that
+    /// timestamp: under load most commands are slow, and would only displace each other.
     pub(super) fn should_log(&self, at: WallTime, max: u64) -> bool {
         let is_full = self.commands.len() as u64 >= max;
         !is_full || self.commands.front().is_some_and(|oldest| oldest.time != at)
@@ -48,7 +48,7 @@ impl SlowLog {
         &mut self,
         Timing { end, elapsed }: Timing,
         client: &Client,
-        args: LogArgs,
+        args: RedactedCommandArgs,
         max: u64,
     ) {
         let Client { address: client_address, ref name, .. } = *client;

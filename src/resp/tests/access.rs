@@ -76,7 +76,7 @@ fn a_keyspace_command_in_once_needs_its_own_permission() {
     assert!(denied.starts_with("-NOPERM") && denied.contains("'flushall'"), "{denied}");
     assert!(!env.send(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n").starts_with("-NOPERM"));
     let (mut env, _, user) = harness_with_user("~k +@all -swapdb");
-    env.check_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
+    env.assert_prefix(user, "ONCE k 1-1-1 1 SWAPDB 0 1\r\n", "-NOPERM");
 }
 
 #[test]
@@ -103,9 +103,9 @@ fn changes_reach_open_connections_and_queued_commands() {
     let (mut env, admin, user) = harness_with_user("~a* +@all");
     assert_eq!(env.send(user, "MULTI\r\nSET a 1\r\n"), "+OK\r\n+QUEUED\r\n");
     env.send(admin, "ACL SETUSER u -set\r\n");
-    env.check_prefix(user, "EXEC\r\n", "-EXECABORT Transaction discarded because of: NOPERM");
+    env.assert_prefix(user, "EXEC\r\n", "-EXECABORT Transaction discarded because of: NOPERM");
     for inside in ["SET a 1", "GET {a}b"] {
-        env.check_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
+        env.assert_prefix(user, &format!("ONCE a token 1 {inside}\r\n"), "-NOPERM");
     }
     assert_eq!(env.send(admin, "GET a\r\nACL DELUSER u nobody\r\n"), "$-1\r\n:1\r\n");
     assert_eq!(env.closed, [user]);
@@ -115,12 +115,12 @@ fn changes_reach_open_connections_and_queued_commands() {
 fn a_command_held_by_a_partition_is_checked_against_new_users() {
     let (mut env, _, user) = harness_with_user("~* +@all");
     env.install_users(&UserTable::default(), Freshness::Unconfirmed);
-    env.check_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
+    env.assert_prefix(user, "PING\r\nACL SETUSER x\r\n", "+PONG\r\n-CLUSTERDOWN");
     env.install_users(&UserTable::default(), Freshness::Outdated);
     env.gateway.on_input(user, b"SET k 1\r\n", env.now);
     env.drain_outputs();
     env.edit_users(&Edit::Set("u".into(), vec!["-set".into()])).unwrap();
-    env.check_prefix(user, "", "-NOPERM");
+    env.assert_prefix(user, "", "-NOPERM");
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn a_restricted_user_opens_no_session_in_the_name_of_a_gateway() {
     encode_open_session(1, GroupId(1), &mut plain);
     let owned = AlignedBuf::copy_of(&owned);
     let screened = client.authorize(&mut acl, &scan_trusted(&owned).unwrap(), Time(0));
-    assert!(matches!(screened, Ok(FrameDecision::Rewritten(frame)) if frame[..] == plain));
+    assert!(matches!(screened, Ok(FrameDecision::ForwardRewritten(frame)) if frame[..] == plain));
 }
 
 #[test]

@@ -9,7 +9,7 @@ fn key_change(key: &[u8]) -> Change {
     Change::Key { key: key.to_vec(), by: None }
 }
 
-fn group_changes(is_told: bool) -> Vec<Change> {
+fn group_tracking_changes(is_told: bool) -> Vec<Change> {
     (1..=3).map(|group| Change::Group { group: GroupId(group), is_told }).collect()
 }
 
@@ -39,6 +39,7 @@ fn errors_of_tracking_are_those_of_redis() {
     let overlap = "Prefixes for a single client must not overlap.";
     let overlaps_with =
         |which: &str| format!("-ERR Prefix 'ab' overlaps with {which} prefix 'a'. {overlap}");
+    let no_optout = "-ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.";
     let cases: &[(&str, &str)] = &[
         ("TRACKING maybe", "-ERR syntax error"),
         ("TRACKING ON foo", "-ERR syntax error"),
@@ -56,10 +57,7 @@ fn errors_of_tracking_are_those_of_redis() {
         ("TRACKING ON OPTIN", "+OK"),
         ("TRACKING ON OPTOUT", &switch("OPTIN/OPTOUT mode")),
         ("CACHING maybe", "-ERR syntax error"),
-        (
-            "CACHING NO",
-            "-ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
-        ),
+        ("CACHING NO", no_optout),
         ("CACHING YES", "+OK"),
     ];
     env.check_subcommands(client, "CLIENT", cases);
@@ -71,12 +69,12 @@ fn errors_of_tracking_are_those_of_redis() {
     env.check_contains(client, "INFO clients\r\n", "tracking_clients:1\r\n");
 }
 
-/// The gateway cannot know whether the read's reply predates the change.
+/// The reply may hold the old value, so the invalidation must follow it, or the client would cache stale data.
 #[test]
 fn a_key_changed_during_a_read_is_invalidated_after_the_reply() {
     let (mut env, client) = Harness::with_client();
     env.send(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
-    report_changes(&mut env, group_changes(true));
+    report_changes(&mut env, group_tracking_changes(true));
     assert_eq!(env.send(client, "GET a\r\nGET b\r\n"), "_\r\n_\r\n");
     for (changed, at_once, behind) in [
         (vec![key_change(b"a"), key_change(b"b")], invalidation("b"), invalidation("a")),
@@ -99,10 +97,10 @@ fn reads_from_groups_without_change_reports_are_invalidated() {
     let (mut env, client) = Harness::with_client();
     env.send(client, "HELLO 3\r\nCLIENT TRACKING ON\r\n");
     assert_eq!(env.send(client, "GET a\r\n"), format!("_\r\n{}", invalidation("a")));
-    report_changes(&mut env, group_changes(true));
+    report_changes(&mut env, group_tracking_changes(true));
     assert_eq!(env.take_replies(client), "", "there is nothing to forget");
     assert_eq!(env.send(client, "GET a\r\n"), "_\r\n");
-    report_changes(&mut env, group_changes(false));
+    report_changes(&mut env, group_tracking_changes(false));
     assert_eq!(env.take_replies(client), INVALIDATE_ALL);
     assert_eq!(env.send(client, "GET a\r\n"), format!("_\r\n{}", invalidation("a")));
 }
@@ -122,7 +120,7 @@ fn a_change_on_one_core_invalidates_on_all_cores() {
         node.run_until_idle();
         [0, 1, 2].map(|core| node.cores[core].take_replies(clients[core]))
     };
-    assert_eq!(report(&mut node, group_changes(true)), ["", "", ""]);
+    assert_eq!(report(&mut node, group_tracking_changes(true)), ["", "", ""]);
     for core in [0, 1, 2] {
         node.send(core, clients[core], "GET a\r\n");
     }

@@ -5,6 +5,9 @@ use super::*;
 #[test]
 fn errors_of_client_are_those_of_redis() {
     let (mut env, client) = Harness::with_client();
+    let bad_name = "-ERR Client names cannot contain spaces, newlines or special characters.";
+    let bad_pause =
+        "-ERR unknown subcommand or wrong number of arguments for 'PAUSE'. Try CLIENT HELP.";
     let cases = [
         ("KILL ID 0", "-ERR client-id should be greater than 0"),
         ("KILL ID 1 TYPE foo", "-ERR Unknown client type 'foo'"),
@@ -24,10 +27,7 @@ fn errors_of_client_are_those_of_redis() {
         ("PAUSE x", "-ERR timeout is not an integer or out of range"),
         ("PAUSE -1", "-ERR timeout is negative"),
         ("PAUSE 1 foo", "-ERR CLIENT PAUSE mode must be WRITE or ALL"),
-        (
-            "PAUSE 1 ALL x",
-            "-ERR unknown subcommand or wrong number of arguments for 'PAUSE'. Try CLIENT HELP.",
-        ),
+        ("PAUSE 1 ALL x", bad_pause),
         ("UNBLOCK 1", ":0"),
         ("UNBLOCK x", "-ERR value is not an integer or out of range"),
         ("UNBLOCK 1 foo", "-ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
@@ -40,10 +40,7 @@ fn errors_of_client_are_those_of_redis() {
              OPTOUT mode enabled",
         ),
         ("NO-EVICT foo", "-ERR syntax error"),
-        (
-            "SETNAME \"a b\"",
-            "-ERR Client names cannot contain spaces, newlines or special characters.",
-        ),
+        ("SETNAME \"a b\"", bad_name),
         ("SETINFO foo x", "-ERR Unrecognized option 'foo'"),
         ("REPLY", "-ERR wrong number of arguments for 'client|reply' command"),
     ];
@@ -116,7 +113,7 @@ fn only_the_default_user_exists_at_first() {
 #[test]
 fn advertised_addresses_follow_the_clients_listener() {
     let mut env = Harness::new(Faults::default());
-    let mut view = one_leader_per_node_view();
+    let mut view = view_with_a_leader_per_node();
     for (node, known) in &mut view.nodes {
         // Node 3 has only one address.
         known.resp_address = Some(match node.0 {
@@ -124,7 +121,7 @@ fn advertised_addresses_follow_the_clients_listener() {
             number => format!("in{number}:1,out{number}:2"),
         });
     }
-    env.gateway.update_view(view);
+    env.gateway.update_topology(view);
     for (client, to, names) in [
         (1, "127.0.0.1:5000", ["in1", "in2", "in3"]),
         (2, "10.0.0.7:6380", ["out1", "out2", "in3"]),

@@ -66,7 +66,7 @@ fn the_total_call_time_does_not_overflow() {
 }
 
 #[test]
-fn short_commands_leave_no_long_replies_or_records() {
+fn a_short_command_cannot_cause_a_huge_reply_or_log_record() {
     let (mut env, client) = Harness::with_client();
     for word in ["INFO", "DOCS"] {
         let replies = env.send(client, &format!("COMMAND {word}{}\r\n", " client".repeat(1_025)));

@@ -22,11 +22,11 @@ impl Harness {
     fn write(&mut self, client: ConnectionId, text: &str, seconds: u64) -> bool {
         text.as_bytes().chunks(60_000).all(|piece| {
             for _ in 0..seconds * 20 {
-                if self.paused.contains(&client) {
+                if self.paused_connections.contains(&client) {
                     self.advance_millis(50);
                 }
             }
-            let is_read = !self.paused.contains(&client);
+            let is_read = !self.paused_connections.contains(&client);
             if is_read {
                 self.gateway.on_input(client, piece, self.now);
                 self.run_until_idle();
@@ -59,7 +59,7 @@ fn reads_wait_until_the_client_consumes_replies() {
 }
 
 #[test]
-fn writes_go_on_because_their_replies_are_shorter() {
+fn writes_still_execute_for_a_client_that_reads_no_replies() {
     let (mut env, client, reply) = harness_with_stuck_client();
     env.send(client, "CONFIG SET client-query-buffer-limit 4mb\r\n");
     let sets = encode(&["SET", "other", &"x".repeat(50_000)]).repeat(400);
@@ -100,6 +100,6 @@ fn a_client_that_reads_is_slowed_down_and_never_closed() {
             env.run_until_idle();
         }
         let ahead = env.gateway.cx.connections.get(client).expect("it is open").input.backlog();
-        assert!(env.paused == [client] && ahead < ahead_max, "{ahead} bytes");
+        assert!(env.paused_connections == [client] && ahead < ahead_max, "{ahead} bytes");
     }
 }

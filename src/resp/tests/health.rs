@@ -3,7 +3,7 @@
 use sunstar_base::{Freshness, UserTable};
 
 use super::*;
-use crate::Loading;
+use crate::LoadingProgress;
 
 const HEALTH_CHECK: &str = "PING\r\nINFO replication\r\n";
 
@@ -25,7 +25,7 @@ impl Harness {
     pub(super) fn set_nodes_down(&mut self, down: &[u64], leader: impl Fn(u32) -> Option<u64>) {
         let mut view = test_view(leader);
         view.nodes.iter_mut().for_each(|(id, node)| node.is_up = !down.contains(&id.0));
-        self.gateway.update_view(view);
+        self.gateway.update_topology(view);
     }
 
     /// Lets the node serve for a moment, and then partitions it from all others.
@@ -36,7 +36,7 @@ impl Harness {
     }
 
     /// Reverses `isolate`.
-    fn rejoin(&mut self) {
+    fn end_node_isolation(&mut self) {
         self.set_nodes_down(&[], |_| Some(1));
         self.install_users(&UserTable::default(), Freshness::Current);
     }
@@ -55,7 +55,7 @@ fn checks_fail_once_the_majority_has_been_lost_for_a_second() {
     assert_eq!(env.check_health(client), (true, true));
     env.wait_a_second();
     assert_eq!(env.check_health(client), (false, false));
-    env.check_prefix(client, "ROLE\r\n", "-LOADING this node reaches no majority");
+    env.assert_prefix(client, "ROLE\r\n", "-LOADING this node reaches no majority");
     env.install_users(&UserTable::default(), Freshness::Current);
     assert_eq!(env.check_health(client), (true, true));
 }
@@ -80,13 +80,13 @@ fn a_plain_listener_fails_health_checks_in_a_minority() {
 fn short_loading_delays_pong_and_long_loading_rejects() {
     const LOADING: &str = "-LOADING Redis is loading the dataset in memory (40% done)\r\n";
     let (mut env, client) = Harness::with_client();
-    env.gateway.set_loading(Some(Loading::new(40, false)), env.now);
+    env.gateway.set_loading(Some(LoadingProgress::new(40, false)), env.now);
     let info = env.send(client, "INFO\r\n");
     assert!(info.contains("loading:1\r\nloading_loaded_perc:40\r\n"));
     assert!(!info.contains("role:master"));
     assert_eq!(env.send(client, "PING\r\n"), LOADING);
     assert_eq!(env.send(client, "SET k 1\r\n"), "+OK\r\n", "other nodes lead");
-    env.gateway.set_loading(Some(Loading::new(40, true)), env.now);
+    env.gateway.set_loading(Some(LoadingProgress::new(40, true)), env.now);
     assert_eq!(env.send(client, "INCR k\r\nCLIENT SETNAME a\r\n"), format!("{LOADING}+OK\r\n"));
     env.check_contains(client, "MULTI\r\nINCR k\r\nEXEC\r\n", "-EXECABORT");
     env.gateway.set_loading(None, env.now);
@@ -124,15 +124,15 @@ fn a_removed_node_disconnects_its_clients_at_once() {
     let mut env = Harness::new(Faults::default());
     let client = env.connect_plain(1);
     env.pass_millis(0);
-    env.gateway.update_view(TopologyView { node: NodeId(9), ..test_view(|_| Some(2)) });
+    env.gateway.update_topology(TopologyView { node: NodeId(9), ..test_view(|_| Some(2)) });
     env.pass_millis(0);
     assert_eq!(env.closed, [client]);
     let late = env.connect_plain(2);
-    env.check_prefix(late, "GET key\r\n", "-LOADING this node was removed");
+    env.assert_prefix(late, "GET key\r\n", "-LOADING this node was removed");
     let monitor = env.connect_plain(3);
     for (millis, check) in [(0, "PING"), (0, "ROLE"), (2_000, "PING"), (0, "SENTINEL MASTER a")] {
         env.pass_millis(millis);
-        env.check_prefix(monitor, &format!("{check}\r\n"), "-LOADING this node was removed");
+        env.assert_prefix(monitor, &format!("{check}\r\n"), "-LOADING this node was removed");
     }
 }
 
@@ -146,7 +146,7 @@ fn elections_and_short_outages_close_no_connection() {
     for _ in 0..3 {
         env.isolate(Freshness::Unconfirmed);
         env.pass_millis(2_500);
-        env.rejoin();
+        env.end_node_isolation();
     }
     assert_eq!(env.send(client, "INCR k\r\n"), ":1\r\n");
     assert_eq!(env.closed, []);
@@ -174,7 +174,7 @@ fn only_unsent_commands_are_rejected_with_loading() {
     assert_eq!(env.take_replies(early), "-UNCERTAIN outcome unknown\r\n");
     assert_eq!(env.closed, [late, early]);
 
-    env.rejoin();
+    env.end_node_isolation();
     env.heal_partition();
     let client = env.connect_plain(3);
     assert_eq!(env.send(client, "GET held\r\n"), "$-1\r\n");
@@ -195,7 +195,7 @@ fn a_new_connection_waits_for_a_majority_and_is_then_closed() {
         let lucky = env.connect_plain(4);
         env.gateway.on_input(lucky, b"INCR k\r\n", env.now);
         env.pass_millis(1_000);
-        env.rejoin();
+        env.end_node_isolation();
         assert_eq!(env.send(lucky, ""), ":1\r\n");
     }
 }

@@ -90,7 +90,7 @@ fn a_client_above_its_output_limit_is_disconnected() {
     assert_eq!(env.closed, [hard, soft]);
 }
 
-/// An output limit above the default backpressure threshold must still be reachable.
+/// Backpressure must not pause a client before it reaches a high output limit, or the limit would never apply.
 #[test]
 fn a_client_that_keeps_sending_reaches_a_high_output_limit() {
     let (mut env, [client, other]) = Harness::with_clients();

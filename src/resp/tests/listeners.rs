@@ -7,7 +7,7 @@ use super::*;
 /// Returns a gateway, a plain client and a cluster client. This node leads the group of `hello`, and node 3 that of `foo`.
 fn harness_with_clients() -> (Harness, ConnectionId, ConnectionId) {
     let mut env = Harness::new(Faults::default());
-    env.gateway.update_view(one_leader_per_node_view());
+    env.gateway.update_topology(view_with_a_leader_per_node());
     let (plain, cluster) = (env.connect_plain(1), env.connect(2));
     (env, plain, cluster)
 }
@@ -39,7 +39,7 @@ fn each_client_is_answered_in_the_mode_of_its_listener() {
 fn stopping_node_rejects_only_clients_it_cannot_redirect() {
     let (mut env, plain, cluster) = harness_with_clients();
     env.gateway.begin_shutdown();
-    env.check_prefix(plain, "GET foo\r\n", "-LOADING");
+    env.assert_prefix(plain, "GET foo\r\n", "-LOADING");
     env.check(cluster, "GET foo", "-MOVED 12182 h3:6373");
 }
 
@@ -47,7 +47,7 @@ fn stopping_node_rejects_only_clients_it_cannot_redirect() {
 fn a_wildcard_listener_takes_no_clients_of_the_other_ip_version() {
     let (mut env, ..) = harness_with_clients();
     let (client, to) = (ConnectionId(3), "[::1]:6380".parse().expect("an address"));
-    env.gateway.add_standalone_listener(to);
+    env.gateway.add_plain_listener(to);
     env.gateway.on_connect(client, (to, to), 0, env.now);
     env.check(client, "SET foo 1", "+OK");
 }
@@ -78,7 +78,7 @@ fn plain_subscribers_of_a_shard_channel_need_no_replica() {
     for client in [plain, cluster] {
         env.send(client, "SSUBSCRIBE foo\r\n");
     }
-    env.leave_third_group(env.gateway.view().clone());
+    env.remove_self_from_group_3(env.gateway.topology().clone());
     env.serve(Request::Publish(Kind::Shard, b"foo", b"x"));
     env.check(plain, "", "*3 smessage foo x");
     env.check(cluster, "", "*3 sunsubscribe foo :0");
@@ -95,11 +95,11 @@ fn plain_subscribers_of_a_shard_channel_need_no_replica() {
 #[test]
 fn leaders_of_groups_without_slots_are_replicas() {
     let (mut env, _, cluster) = harness_with_clients();
-    let mut gathered = env.gateway.view().clone();
+    let mut gathered = env.gateway.topology().clone();
     let mut map = ShardMap::initial(gathered.map.nodes.clone(), 1).expect("three nodes");
     map.groups.clone_from(&gathered.map.groups);
     gathered.map = Rc::new(map);
-    env.gateway.update_view(gathered);
+    env.gateway.update_topology(gathered);
     let slots = env.send(cluster, "CLUSTER SLOTS\r\n");
     assert!(slots.starts_with("*1\r\n*5\r\n:0\r\n:16383\r\n*4\r\n$2\r\nh1\r\n"), "{slots}");
     let shards = env.send(cluster, "CLUSTER SHARDS\r\n");

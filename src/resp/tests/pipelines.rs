@@ -18,7 +18,7 @@ fn frame_counts(env: &Harness) -> (u64, u64) {
     (env.cluster.write_frames, env.cluster.read_frames)
 }
 
-fn numbered(count: u32, text: impl Fn(u32) -> String) -> String {
+fn concat_numbered_texts(count: u32, text: impl Fn(u32) -> String) -> String {
     (1..=count).map(text).collect()
 }
 
@@ -26,7 +26,8 @@ fn numbered(count: u32, text: impl Fn(u32) -> String) -> String {
 fn reads_behind_writes_share_their_frames() {
     let (mut env, client) = harness_with_key();
     let replies = env.send(client, &"INCR k\r\nGET k\r\n".repeat(2_000));
-    assert_eq!(replies, numbered(2_000, |n| format!(":{n}\r\n{}", bulk(&n.to_string()))));
+    let pair = |n: u32| format!(":{n}\r\n{}", bulk(&n.to_string()));
+    assert_eq!(replies, concat_numbered_texts(2_000, pair));
     assert_eq!(frame_counts(&env), (18, 0));
     assert_eq!(env.send(client, "DEL k\r\nGET k\r\n"), ":1\r\n$-1\r\n");
     env.check_contains(client, "INFO stats\r\n", "keyspace_hits:2000\r\nkeyspace_misses:1\r\n");
@@ -36,12 +37,14 @@ fn reads_behind_writes_share_their_frames() {
 fn writes_behind_reads_wait_once() {
     let (mut env, client) = harness_with_key();
     let replies = env.send(client, &"GET k\r\nINCR k\r\n".repeat(2_000));
-    assert_eq!(replies, numbered(2_000, |n| format!("{}:{n}\r\n", bulk(&(n - 1).to_string()))));
+    let pair = |n: u32| format!("{}:{n}\r\n", bulk(&(n - 1).to_string()));
+    assert_eq!(replies, concat_numbered_texts(2_000, pair));
     assert_eq!(frame_counts(&env), (17, 1));
     env.send(client, "GET k\r\n");
     assert_eq!(frame_counts(&env), (17, 2), "a lone read stays out of the log");
 
-    let replies = env.send(client, &numbered(2_000, |n| format!("GET k{n}\r\nINCR k{n}\r\n")));
+    let replies =
+        env.send(client, &concat_numbered_texts(2_000, |n| format!("GET k{n}\r\nINCR k{n}\r\n")));
     assert_eq!(replies, "$-1\r\n:1\r\n".repeat(2_000));
     let (writes, reads) = frame_counts(&env);
     assert!(writes <= 17 + 3 * 17 && reads == 3, "{writes} and {reads} frames to three groups");
@@ -115,7 +118,7 @@ fn reads_and_deletes_work_in_order_when_memory_is_full() {
 fn a_refused_read_is_not_repeated_behind_a_later_write() {
     let (mut env, client) = harness_with_key();
     env.cluster.memory_full = true;
-    // The large value fills a frame, so the delete has one of its own, which is accepted.
+    // The large `SET` fills its request frame, so `DEL` is sent in a separate one, which a full server still accepts.
     let value = "x".repeat(1 << 20);
     let input = format!("INCR k\r\nGET k\r\n{}DEL k\r\n", encode(&["SET", "k", &value]));
     let expected = format!("{OOM}-TRYAGAIN the servers are overloaded\r\n{OOM}:1\r\n");

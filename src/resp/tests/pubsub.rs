@@ -9,28 +9,29 @@ use super::*;
 impl Harness {
     /// Simulates a broker without other gateways. Batches with `run_id` 0 stand for requests from another node.
     pub(super) fn run_fake_broker(&mut self, message: ToBroker) {
+        use ToGateway::{BatchDone, RequestBatch};
         let answer = match message {
             ToBroker::Submit(number, _, batch) => {
-                ToGateway::ServeBatch(BatchId { run_id: 1, number }, batch)
+                RequestBatch(BatchId { run_id: 1, number }, batch)
             }
-            ToBroker::BatchServed(BatchId { run_id: 0, .. }, _) => return,
-            ToBroker::BatchServed(id, answers) => ToGateway::BatchDone(id.number, answers),
+            ToBroker::BatchReplies(BatchId { run_id: 0, .. }, _) => return,
+            ToBroker::BatchReplies(id, answers) => BatchDone(id.number, answers),
         };
         self.gateway.on_broker_message(answer, self.now);
     }
 
     /// Installs `view` with a newer map, in which this node is no longer a member of group 3.
-    pub(super) fn leave_third_group(&mut self, mut view: TopologyView) {
+    pub(super) fn remove_self_from_group_3(&mut self, mut view: TopologyView) {
         let map = Rc::make_mut(&mut view.map);
         map.epoch += 1;
         map.groups[2].members.retain(|&node| node != NodeId(1));
-        self.gateway.update_view(view);
+        self.gateway.update_topology(view);
     }
 
     /// Makes the gateway serve a request as if it came from another node.
     pub(super) fn serve(&mut self, request: Request<'_>) {
-        self.gateway
-            .on_broker_message(ToGateway::ServeBatch(batch_id(0), request.into()), self.now);
+        let message = ToGateway::RequestBatch(batch_id(0), request.into());
+        self.gateway.on_broker_message(message, self.now);
         self.drain_outputs();
     }
 
@@ -63,7 +64,7 @@ fn channels_patterns_and_shard_channels_are_independent() {
     for part in ["flags=P db=0 sub=1 psub=1 ssub=1", "pubsub_clients:1", "pubsubshard_channels:1"] {
         assert!(reply.contains(part) && !reply.contains("flags=N"), "{part}: {reply}");
     }
-    env.check_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
+    env.assert_prefix(client, "GET k\r\n", "-ERR Can't execute 'get': only");
     env.check(client, "UNSUBSCRIBE;UNSUBSCRIBE", "*3 unsubscribe a :1 *3 unsubscribe $-1 :1");
     env.check(client, "RESET;PUBLISH a 4;SUBSCRIBE b", "+RESET :0 *3 subscribe b :1");
     env.check(other, "CLIENT KILL TYPE pubsub", ":1");
@@ -117,7 +118,7 @@ fn pieces_of_several_messages_are_put_together() {
     let (mut env, [client, _]) = Harness::with_clients();
     env.send(client, "SUBSCRIBE a\r\nPSUBSCRIBE b*\r\n");
     for (number, channel) in [(1, b"a"), (2, b"b"), (3, b"c")] {
-        env.serve(Request::Begin(batch_id(number), Kind::Channel, channel, 4));
+        env.serve(Request::BeginLongMessage(batch_id(number), Kind::Channel, channel, 4));
         env.serve(Request::Chunk(batch_id(number), 0, &channel.repeat(3)));
     }
     env.check(client, "", "");
@@ -134,7 +135,7 @@ fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
         env.check(other, "CONFIG SET client-output-buffer-limit 'pubsub 100 0 0'", "+OK");
         env.send(other, "SUBSCRIBE b\r\n");
         env.send(client, "SUBSCRIBE a\r\n");
-        env.serve(Request::Begin(batch_id(1), Kind::Channel, b"a", length));
+        env.serve(Request::BeginLongMessage(batch_id(1), Kind::Channel, b"a", length));
         env.serve(Request::Chunk(batch_id(1), 0, &[0; 99]));
         env.gateway.tick(env.now + Micros::from_secs(wait));
         env.drain_outputs();
@@ -147,9 +148,9 @@ fn a_long_message_that_cannot_be_delivered_closes_its_subscribers() {
 #[test]
 fn shard_channels_follow_their_slot() {
     let (mut env, [client, _]) = Harness::with_clients();
-    env.check_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
+    env.assert_prefix(client, "SSUBSCRIBE foo hello\r\n", "-CROSSSLOT");
     env.send(client, "SSUBSCRIBE foo\r\nSSUBSCRIBE hello\r\n");
-    env.leave_third_group(one_leader_per_node_view());
+    env.remove_self_from_group_3(view_with_a_leader_per_node());
     env.check(client, "SSUBSCRIBE foo", "*3 sunsubscribe foo :1 -MOVED 12182 h3:6373");
 }
 
@@ -158,9 +159,8 @@ fn subscriptions_need_permission_and_end_when_it_is_revoked() {
     let (mut env, [client, admin]) = Harness::with_clients();
     env.check(admin, "ACL SETUSER u on nopass ~* +@all &a* &b", "+OK");
     env.check(client, "AUTH u x;PUBLISH ab c", "+OK :0");
-    for command in
-        ["PUBLISH c a", "SPUBLISH c a", "SUBSCRIBE a c", "SSUBSCRIBE c", "PSUBSCRIBE ab*"]
-    {
+    let denied = ["PUBLISH c a", "SPUBLISH c a", "SUBSCRIBE a c", "SSUBSCRIBE c", "PSUBSCRIBE ab*"];
+    for command in denied {
         env.check(client, command, "-NOPERM No permissions to access a channel");
     }
     env.check(client, "PSUBSCRIBE a*", "*3 psubscribe a* :1");
@@ -195,13 +195,13 @@ fn invalidations_are_redirected_within_and_between_cores() {
     }
 }
 
-/// Drains the gateway's broker requests, which must all announce subscription filters. Returns their tickets and filters.
+/// Takes the gateway's Pub/Sub requests, which must all be `SetChannelFilter`. Returns each one's ID and channel filter.
 fn take_announced_filters(env: &mut Harness) -> Vec<(u64, ChannelFilter)> {
     let mut all = Vec::new();
     while let Some(output) = env.gateway.poll() {
         assert!(!matches!(output, Output::Send { .. }), "{output:?}");
         if let Output::PubSub(ToBroker::Submit(ticket, _, batch)) = output {
-            let Some(Request::SetFilter(_, bits)) = batch.requests().next() else {
+            let Some(Request::SetChannelFilter(_, bits)) = batch.requests().next() else {
                 panic!("{batch:?}")
             };
             all.push((ticket, ChannelFilter(*bits)));
@@ -217,14 +217,14 @@ fn a_subscription_is_confirmed_once_the_brokers_know_it() {
     env.check(client, "SUBSCRIBE a", "*3 subscribe a :1");
     let unmatched = Request::Publish(Kind::Channel, b"b", b"x");
     let batch = [unmatched; 100].into_iter().collect();
-    env.gateway.on_broker_message(ToGateway::ServeBatch(batch_id(0), batch), env.now);
+    env.gateway.on_broker_message(ToGateway::RequestBatch(batch_id(0), batch), env.now);
     let mut interest = ChannelFilter::NONE;
-    interest.insert(ChannelFilter::bit_of(Kind::Channel, b"a"));
+    interest.insert(ChannelFilter::subscription_bit_index(Kind::Channel, b"a"));
     assert_eq!(take_announced_filters(&mut env), [(1, interest.clone())]);
 
     env.gateway.on_input(client, b"SUBSCRIBE b\r\nPING\r\n", env.now);
     env.gateway.on_input(other, b"SUBSCRIBE b\r\n", env.now);
-    interest.insert(ChannelFilter::bit_of(Kind::Channel, b"b"));
+    interest.insert(ChannelFilter::subscription_bit_index(Kind::Channel, b"b"));
     assert_eq!(take_announced_filters(&mut env), [(2, interest.clone()), (3, interest)]);
     env.serve(unmatched);
     assert_eq!(env.take_replies(client), "");

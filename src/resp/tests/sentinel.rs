@@ -55,7 +55,7 @@ fn an_unqueried_sentinel_announces_failure_and_recovery() {
 }
 
 #[test]
-fn a_loss_is_announced_although_most_keys_stay_without_a_leader() {
+fn failover_is_announced_even_while_most_keys_have_no_leader() {
     let (mut env, client) = harness_with_client();
     env.send(client, "SUBSCRIBE +switch-master\r\n");
     env.set_nodes_down(&[2], |_| None);
@@ -137,7 +137,7 @@ fn sentinel_without_password_allows_only_discovery() {
     env.check(admin, "CONFIG SET sentinel-without-password yes", "+OK");
     env.check(anonymous, query, "*2 h2 6372");
     env.check(user, &format!("AUTH app any;{query}"), "+OK *2 h2 6372");
-    env.check_prefix(user, "SUBSCRIBE +switch-master\r\n", "-NOPERM");
+    env.assert_prefix(user, "SUBSCRIBE +switch-master\r\n", "-NOPERM");
 
     let mut open: Vec<_> = commands_needing_login()
         .filter(|(_, line)| !env.send(anonymous, line).starts_with(NOAUTH))
@@ -146,7 +146,7 @@ fn sentinel_without_password_allows_only_discovery() {
     open.retain(|name| !name.starts_with("sentinel|"));
     open.sort_unstable();
     assert_eq!(open, ["client|setinfo", "client|setname", "ping", "punsubscribe", "unsubscribe"]);
-    env.check_prefix(anonymous, "HELLO 3\r\n", "%7");
+    env.assert_prefix(anonymous, "HELLO 3\r\n", "%7");
     env.send(anonymous, "SENTINEL MASTER invented\r\n");
     assert!(env.gateway.sentinel.master_names.iter().eq(["mymaster"]));
 }

@@ -9,11 +9,11 @@ use super::{Harness, NodeStats, TopologyView};
 #[test]
 fn keepalive_and_log_level_default_to_the_nodes_settings() {
     let (mut env, client) = Harness::with_client();
-    env.gateway.preset_log_level(LevelFilter::ERROR);
+    env.gateway.set_configured_log_level(LevelFilter::ERROR);
     env.check(client, "CONFIG GET loglevel", "*2 loglevel warning");
     assert_eq!((env.gateway.keepalive_seconds(), env.gateway.log_filter()), (300, None));
     env.check(client, "CONFIG SET loglevel NOTICE tcp-keepalive 60", "+OK");
-    env.gateway.preset_log_level(LevelFilter::ERROR);
+    env.gateway.set_configured_log_level(LevelFilter::ERROR);
     env.check(client, "CONFIG GET loglevel tcp-keepalive", "*4 loglevel notice tcp-keepalive 60");
     assert_eq!((env.gateway.keepalive_seconds(), env.gateway.log_filter()), (60, Some("info")));
     env.check_contains(client, "CONFIG SET loglevel info\r\n", "one of the following: debug");
@@ -25,9 +25,9 @@ fn min_replicas_to_write_is_limited_to_the_quorum() {
     env.check_contains(client, "CONFIG SET min-replicas-to-write 2\r\n", "at most 1,");
     env.check(client, "CONFIG SET min-slaves-to-write 1 min-slaves-max-lag 5", "+OK");
     env.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 1");
-    let mut view = env.gateway.view().clone();
+    let mut view = env.gateway.topology().clone();
     std::rc::Rc::make_mut(&mut view.map).groups[1].members.truncate(1);
-    env.gateway.update_view(view);
+    env.gateway.update_topology(view);
     env.check(client, "CONFIG GET min-replicas-to-write", "*2 min-replicas-to-write 0");
 }
 
@@ -41,7 +41,7 @@ fn settings_that_older_nodes_ignore_need_the_upgrade() {
         let reply = env.send(client, &format!("CONFIG SET {setting}\r\n"));
         assert!(reply.contains("needs cluster version 6"), "{reply}");
     }
-    assert!(env.gateway.cx.stored.is_empty());
+    assert!(env.gateway.cx.cluster_settings.is_empty());
 }
 
 #[test]
@@ -52,6 +52,7 @@ fn settings_are_changed_all_or_none() {
     };
     let no_number = "argument couldn't be parsed into an integer";
     let limits = "client-output-buffer-limit";
+    let wrong_count = "Wrong number of arguments in buffer limit configuration.";
     let cases: &[(&str, &str)] = &[
         ("maxclients x", &failed("maxclients", no_number)),
         ("timeout 5 maxclients x", &failed("maxclients", no_number)),
@@ -59,10 +60,7 @@ fn settings_are_changed_all_or_none() {
         ("timeout 1 timeout 2", &failed("timeout", "duplicate parameter")),
         ("latency-tracking x", &failed("latency-tracking", "argument must be 'yes' or 'no'")),
         ("cluster-enabled no", &failed("cluster-enabled", "can't set immutable config")),
-        (
-            "client-output-buffer-limit x",
-            &failed(limits, "Wrong number of arguments in buffer limit configuration."),
-        ),
+        ("client-output-buffer-limit x", &failed(limits, wrong_count)),
         ("timeout 5 foo 1", "-ERR Unknown option or number of arguments for CONFIG SET - 'foo'"),
         ("appendonly yes", "+OK"),
     ];
@@ -119,7 +117,7 @@ fn commands_and_subcommands_are_described_alike() {
         ("GETKEYS nosuch a", "-ERR Invalid command specified\r\n"),
         ("GETKEYSANDFLAGS GET a", "*1\r\n*2\r\n$1\r\na\r\n*2\r\n+RO\r\n+access\r\n"),
     ] {
-        env.check_prefix(client, &format!("COMMAND {input}\r\n"), expected);
+        env.assert_prefix(client, &format!("COMMAND {input}\r\n"), expected);
     }
 }
 
@@ -219,17 +217,17 @@ fn info_has_every_monitored_field_once() {
 fn memory_and_key_statistics_are_current() {
     let (mut env, client) = Harness::with_client();
     let set_stats = |env: &mut Harness, stats| {
-        env.gateway.update_view(TopologyView { stats, ..env.gateway.view().clone() });
+        env.gateway.update_topology(TopologyView { stats, ..env.gateway.topology().clone() });
     };
     let node_stats = NodeStats {
-        keys: 4,
+        key_count: 4,
         expiring_keys: 2,
         ttl_sum_ms: 3_000,
-        state_bytes: 2_000,
+        state_machine_bytes: 2_000,
         resident_bytes: 3_210,
         ..NodeStats::default()
     };
-    set_stats(&mut env, NodeStats { state_bytes: 8_000, ..node_stats });
+    set_stats(&mut env, NodeStats { state_machine_bytes: 8_000, ..node_stats });
     set_stats(&mut env, node_stats);
     let info = env.send(client, "INFO\r\n");
     for line in [
@@ -242,7 +240,7 @@ fn memory_and_key_statistics_are_current() {
     ] {
         assert!(info.lines().any(|own| own == line), "{line}: {info}");
     }
-    set_stats(&mut env, NodeStats { working_bytes: 500, ..node_stats });
+    set_stats(&mut env, NodeStats { working_memory_bytes: 500, ..node_stats });
     let stats = env.send(client, "HELLO 3\r\nMEMORY STATS\r\n").replace("\r\n", " ");
     for field in [
         "overhead.total :500",

@@ -122,7 +122,7 @@ fn before_the_upgrade_the_earlier_limits_hold() {
     let (mut env, client) = Harness::with_client();
     env.gateway.set_cluster_version(ClusterVersion::THIRD);
     assert_eq!(env.send(client, &encode(&["SET", "k", &"x".repeat(MIB + 1)])), VALUE_REFUSED);
-    env.check_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
+    env.assert_prefix(client, "SET '' v\r\n", "-ERR empty keys are not supported before");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn commands_that_carry_no_data_take_no_long_arguments() {
         (["EVAL", &long, "0"], "-ERR the script is too long"),
         (["SET", &long, "v"], "-ERR the key has 1048577 bytes: 61440 at most"),
     ] {
-        env.check_prefix(client, &encode(&words), error);
+        env.assert_prefix(client, &encode(&words), error);
     }
 }
 

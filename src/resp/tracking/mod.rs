@@ -6,5 +6,5 @@ mod redirect;
 mod tracker;
 
 pub(crate) use barriers::InvalidationBarriers;
-pub(crate) use redirect::{is_target_found, target_gone};
-pub(crate) use tracker::{KeyTracker, record_executed, record_write};
+pub(crate) use redirect::{is_target_found, mark_redirect_broken};
+pub(crate) use tracker::{KeyTracker, record_command_executed, record_write};

@@ -30,7 +30,7 @@ impl KeyReaders {
         }
     }
 
-    pub(super) fn take(&mut self, key: &[u8]) -> Vec<ConnectionId> {
+    pub(super) fn take_readers_of_key(&mut self, key: &[u8]) -> Vec<ConnectionId> {
         let readers = self.by_key.remove(key).unwrap_or_default();
         if !readers.is_empty() {
             self.bytes -= key.len() + KEY_OVERHEAD + readers.len() * BYTES_PER_READER;
@@ -50,7 +50,7 @@ impl KeyReaders {
         let mut behind = self.by_key.range::<[u8], _>((Excluded(key), Unbounded));
         let (other, _) = behind.next().or_else(|| self.by_key.first_key_value())?;
         let other = other.clone();
-        let readers = self.take(&other);
+        let readers = self.take_readers_of_key(&other);
         Some((other, readers))
     }
 }

@@ -13,13 +13,13 @@ pub(crate) fn is_target_found(parts: &[CoreReply]) -> bool {
 
 impl KeyTracker {
     /// Whether the client with the ID `target` is on this core. If so, records it as a `REDIRECT` target.
-    pub(crate) fn find_target(&mut self, cx: &mut Context, target: u64) -> bool {
+    pub(crate) fn register_redirect_target(&mut self, cx: &mut Context, target: u64) -> bool {
         let found = cx.connections.iter().find(|it| it.client.id == target && !it.is_closed);
         self.redirect_targets.extend(found.map(|state| (target, state.id)));
         found.is_some()
     }
 
-    pub(crate) fn forget_target(&mut self, target: u64) {
+    pub(crate) fn remove_redirect_target(&mut self, target: u64) {
         self.redirect_targets.remove(&target);
     }
 
@@ -65,22 +65,25 @@ impl KeyTracker {
         target: u64,
         invalidations: &[StaleKeys],
     ) {
+        use Protocol::Resp3;
         match self.redirect_targets.get(&target).and_then(|&id| cx.connections.get_mut(id)) {
-            Some(state) if state.replies.protocol == Protocol::Resp3 || state.is_push_only() => {
+            Some(state) if state.replies.protocol == Resp3 || state.is_resp2_subscriber() => {
                 for stale in invalidations {
                     state.push(|writer| write_invalidation(stale, writer));
                 }
-                cx.outbox.to_flush.push(state.id);
+                cx.outbox.connections_to_flush.push(state.id);
             }
             Some(_) => {}
-            None if core == cx.settings.core => target_gone(cx, source, target),
-            None => cx.send_to(core, MessageBody::RedirectBroken { source, target }),
+            None if core == cx.settings.core => {
+                mark_redirect_broken(cx, source, target);
+            }
+            None => cx.send_to(core, MessageBody::TrackingRedirectBroken { source, target }),
         }
     }
 }
 
 /// Marks the redirection of this core's connection `source` as broken, because its target is gone.
-pub(crate) fn target_gone(cx: &mut Context, source: ConnectionId, target: u64) {
+pub(crate) fn mark_redirect_broken(cx: &mut Context, source: ConnectionId, target: u64) {
     let Some(state) = cx.connections.get_mut(source) else { return };
     let Some(redirection) = state.tracking_redirect_mut().filter(|it| it.target == target) else {
         return;
@@ -92,6 +95,6 @@ pub(crate) fn target_gone(cx: &mut Context, source: ConnectionId, target: u64) {
             writer.text("tracking-redir-broken");
             writer.integer(target.cast_signed());
         });
-        cx.outbox.to_flush.push(source);
+        cx.outbox.connections_to_flush.push(source);
     }
 }

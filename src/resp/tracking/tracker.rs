@@ -23,7 +23,9 @@ use sunstar_client::{Outcome, Place};
 use sunstar_commands::{Command, Flags, Id};
 
 use super::readers::KeyReaders;
-use crate::connection::{Connection, ExecutionInfo, Pending, ReplyShape, Tracking, WaitPhase};
+use crate::connection::{
+    CommandTrackingInfo, Connection, Pending, ReplyShape, Tracking, WaitPhase,
+};
 use crate::context::{Context, MessageBody, Output};
 use crate::plan::AccessMode;
 use crate::planted::{PlantedBug, is_planted};
@@ -44,11 +46,11 @@ pub(crate) struct KeyTracker {
     /// The cores of the node that have tracking clients.
     tracking_cores: VecSet<u16>,
     /// The groups of which this node learns which keys change.
-    reporting_groups: VecSet<GroupId>,
+    groups_reporting_key_changes: VecSet<GroupId>,
     /// The changes that arrived in this event-loop turn. They are held until that turn's replies are written.
     new_key_changes: Vec<Change>,
     /// The key changes whose cache invalidations may be sent to clients now.
-    due_key_changes: Vec<Change>,
+    key_changes_to_invalidate: Vec<Change>,
     invalidations: BTreeMap<ConnectionId, BTreeSet<Vec<u8>>>,
     /// Connections that get the invalidations of others, by client ID.
     pub(super) redirect_targets: BTreeMap<u64, ConnectionId>,
@@ -71,7 +73,7 @@ impl KeyTracker {
 
     /// Whether this node learns which keys change in a group.
     pub(super) fn receives_changes(&self, group: GroupId) -> bool {
-        self.reporting_groups.contains(&group)
+        self.groups_reporting_key_changes.contains(&group)
     }
 
     /// Whether a call belongs to a tracking client, and may change keys.
@@ -85,11 +87,11 @@ impl KeyTracker {
 
     /// Extracts the tracking details from a command's outcome; `None` if it was not applied, or no client tracks keys.
     #[inline]
-    pub(crate) fn execution_info(
+    pub(crate) fn tracking_info_from_outcome(
         &self,
         pending: &Pending,
         outcome: &Outcome<'_>,
-    ) -> Option<ExecutionInfo> {
+    ) -> Option<CommandTrackingInfo> {
         if self.clients.is_empty() {
             return None;
         }
@@ -97,7 +99,8 @@ impl KeyTracker {
         let Place { group, index, position } = applied.place;
         let log_position =
             (pending.access.mode == AccessMode::Write).then_some((group, index, position));
-        Some(ExecutionInfo { log_position, reports_changes: self.receives_changes(group) })
+        let group_reports_key_changes = self.receives_changes(group);
+        Some(CommandTrackingInfo { log_position, group_reports_key_changes })
     }
 
     /// Handles the changes that this core's reactor reports, and passes them to the other cores that have tracking clients.
@@ -118,7 +121,7 @@ impl KeyTracker {
 
     /// Marks the key changes of this event-loop turn as due, so that their cache invalidations can be sent.
     pub(crate) fn end_turn(&mut self) {
-        self.due_key_changes.append(&mut self.new_key_changes);
+        self.key_changes_to_invalidate.append(&mut self.new_key_changes);
     }
 
     /// Queues the changes that any reactor of this node reports.
@@ -179,8 +182,8 @@ impl KeyTracker {
         }
         let keeps_caching = command.is_some_and(|command| command.container().id == Id::CLIENT);
         let named = tracking.take_command_keys(keeps_caching);
-        // Skip commands that sent no request to a group, except an `EXEC` answered in parts, which sends one later.
-        if status != Verdict::InFlight && state.multi.exec.is_none() {
+        // Track keys only if a request to read them is in flight, or an unfinished `EXEC` is going to send one.
+        if status != Verdict::InFlight && state.multi.running_exec.is_none() {
             return;
         }
         for key in named {
@@ -188,8 +191,8 @@ impl KeyTracker {
         }
     }
 
-    /// Records the keys of a blocking read's attempt, if one has just started. Recording them with the reply would be
-    /// too late.
+    /// Starts `CLIENT TRACKING` for the keys of a blocking read that has just been sent. Waiting for its reply could
+    /// miss a change made in between.
     pub(crate) fn track_blocking_read(
         &mut self,
         state: &mut Connection,
@@ -221,7 +224,7 @@ impl KeyTracker {
         if !self.script_clients.is_empty() {
             self.record_script_reads(cx);
         }
-        let is_due = !self.due_key_changes.is_empty() || !self.invalidations.is_empty();
+        let is_due = !self.key_changes_to_invalidate.is_empty() || !self.invalidations.is_empty();
         if is_due {
             self.send_invalidations(cx);
         }
@@ -244,14 +247,13 @@ impl KeyTracker {
     #[inline(never)]
     fn send_invalidations(&mut self, cx: &mut Context) {
         let mut is_any = false;
-        for change in std::mem::take(&mut self.due_key_changes) {
+        for change in std::mem::take(&mut self.key_changes_to_invalidate) {
+            let reporting = &mut self.groups_reporting_key_changes;
             match change {
                 Change::Key { key, by } => self.key_changed(cx, &key, by),
                 Change::Any => is_any = true,
-                Change::Group { group, is_told: true } => _ = self.reporting_groups.insert(group),
-                Change::Group { group, is_told: false } => {
-                    is_any |= self.reporting_groups.remove(&group);
-                }
+                Change::Group { group, is_told: true } => _ = reporting.insert(group),
+                Change::Group { group, is_told: false } => is_any |= reporting.remove(&group),
             }
         }
         let mut pending = std::mem::take(&mut self.invalidations);
@@ -262,7 +264,7 @@ impl KeyTracker {
         for (client, keys) in pending {
             let Some(state) = cx.connections.get_mut(client) else { continue };
             state.invalidate_keys((!is_any).then_some(keys));
-            cx.outbox.to_flush.push(client);
+            cx.outbox.connections_to_flush.push(client);
         }
     }
 
@@ -275,7 +277,7 @@ impl KeyTracker {
             }
         }
         let tracking_of = |client: &ConnectionId| cx.connections.get(*client)?.tracking.as_deref();
-        for reader in self.readers.take(key) {
+        for reader in self.readers.take_readers_of_key(key) {
             match tracking_of(&reader) {
                 Some(tracking) if tracking.is_own_write(by) => self.readers.add(key, reader),
                 Some(_) => self.queue_invalidation(reader, key),
@@ -309,7 +311,10 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
     let Some(tracking) = &mut state.tracking else { return };
     // `NOLOOP` does not silence a flush, which a transaction may contain.
     let may_flush = !pending.command.id.is_keyed()
-        || matches!(pending.shape, ReplyShape::PartialExec | ReplyShape::JobStep { .. });
+        || matches!(
+            pending.reply_shape,
+            ReplyShape::PartOfExecReplies | ReplyShape::JobStep { .. }
+        );
     if tracking.no_loop && !may_flush {
         return;
     }
@@ -323,15 +328,15 @@ pub(crate) fn record_write(state: &mut Connection, pending: &Pending, outcome: &
 }
 
 /// Records for a tracking client that a group has executed one call of its command.
-pub(crate) fn record_executed(
+pub(crate) fn record_command_executed(
     cx: &mut Context,
     client: ConnectionId,
-    outcome: Option<ExecutionInfo>,
+    outcome: Option<CommandTrackingInfo>,
 ) {
     if let Some(outcome) = outcome
         && let Some(state) = cx.connections.get_mut(client)
         && let Some(tracking) = &mut state.tracking
     {
-        tracking.record_executed(outcome);
+        tracking.record_command_executed(outcome);
     }
 }

@@ -6,8 +6,8 @@ use fastrand::Rng;
 
 use super::{anomaly_kinds, build_history, is_serializable};
 use crate::{
-    Config, Flaw, Kind, Operation, Outcome, Transaction, Value, Verdict, Workload, check,
-    check_with_effort, generate,
+    Config, Kind, Operation, Outcome, PlantedDatabaseBug, Transaction, Value, Verdict, Workload,
+    check, check_with_search_budget, generate,
 };
 
 const SEEDS: u64 = 30_000;
@@ -20,11 +20,8 @@ fn the_verdict_is_that_of_trying_every_order() {
         let listing = || transactions.iter().map(|it| it.to_json() + "\n").collect::<String>();
         let history = build_history(transactions.clone());
         // List histories must be decided without any search.
-        let verdict = if workload == Workload::Lists {
-            check_with_effort(&history, 0)
-        } else {
-            check(&history)
-        };
+        let is_list = workload == Workload::Lists;
+        let verdict = if is_list { check_with_search_budget(&history, 0) } else { check(&history) };
         let expected =
             has_serial_order(&transactions.iter().collect::<Vec<_>>(), &DatabaseState::new());
         assert!(!matches!(verdict, Verdict::Undecided { .. }), "seed {seed}\n{}", listing());
@@ -37,15 +34,15 @@ fn the_verdict_is_that_of_trying_every_order() {
 }
 
 fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
-    use Flaw::*;
+    use PlantedDatabaseBug::*;
     use Workload::*;
     let mut random = Rng::with_seed(!seed);
     let workload = random.choice([Lists, Registers, Counters, Transfers, Mixed, Mixed]).unwrap();
     let flaws = [
-        SplitByKey,
-        SplitByOperation,
+        NonAtomicAcrossKeys,
+        InterleavesTransactions,
         SnapshotIsolation,
-        UncheckedSnapshot,
+        NoWriteConflictCheck,
         StaleReplica,
         ExecutesTwice,
         LosesLastOperation,
@@ -56,7 +53,7 @@ fn random_history(seed: u64) -> (Workload, Vec<Transaction>) {
         key_count: random.u32(1..5),
         unknown_per_mille: random.choice([0, 100, 400]).unwrap(),
         failed_per_mille: random.choice([0, 150]).unwrap(),
-        flaw: random.choice(flaws).filter(|_| random.bool()),
+        planted_bug: random.choice(flaws).filter(|_| random.bool()),
         ..Config::new(workload, random.usize(2..10), seed)
     };
     let mut transactions: Vec<Transaction> = generate(&config).collect();
@@ -92,9 +89,9 @@ fn mutate_transaction(transaction: &mut Transaction, random: &mut Rng) {
 
 #[derive(Clone, Default)]
 struct KeyState {
-    list: Vec<Value>,
-    register: Option<Value>,
-    counter: Option<i64>,
+    list_elements: Vec<Value>,
+    register_value: Option<Value>,
+    counter_value: Option<i64>,
 }
 
 type DatabaseState = BTreeMap<Value, KeyState>;
@@ -106,7 +103,7 @@ fn has_serial_order(remaining: &[&Transaction], state: &DatabaseState) -> bool {
     let counters: BTreeSet<&Value> = increments.map(Operation::key).collect();
     let mut state = state.clone();
     for key in counters {
-        state.entry(key.clone()).or_default().counter.get_or_insert(0);
+        state.entry(key.clone()).or_default().counter_value.get_or_insert(0);
     }
     let answered = || remaining.iter().filter(|it| it.outcome == Outcome::Ok);
     answered().next().is_none()
@@ -125,9 +122,9 @@ fn has_serial_order(remaining: &[&Transaction], state: &DatabaseState) -> bool {
 /// Executes one operation, and returns whether its result matches the recorded one.
 fn replay_operation(state: &mut DatabaseState, operation: &Operation) -> bool {
     let stored = state.entry(operation.key().clone()).or_default();
-    match (operation, &mut stored.counter) {
-        (Operation::Append { value, .. }, _) => stored.list.push(value.clone()),
-        (Operation::Write { value, .. }, _) => stored.register.clone_from(value),
+    match (operation, &mut stored.counter_value) {
+        (Operation::Append { value, .. }, _) => stored.list_elements.push(value.clone()),
+        (Operation::Write { value, .. }, _) => stored.register_value.clone_from(value),
         (Operation::Increment { by, result, .. }, counter) => {
             *counter = Some(counter.unwrap() + by);
             return result.is_none() || result == counter;
@@ -135,8 +132,8 @@ fn replay_operation(state: &mut DatabaseState, operation: &Operation) -> bool {
         (Operation::Read { value, .. }, Some(counter)) => {
             return value.clone().unwrap_or(0.into()) == (*counter).into();
         }
-        (Operation::Read { value, .. }, None) => return *value == stored.register,
-        (Operation::ReadList { values, .. }, _) => return *values == stored.list,
+        (Operation::Read { value, .. }, None) => return *value == stored.register_value,
+        (Operation::ReadList { values, .. }, _) => return *values == stored.list_elements,
     }
     true
 }

@@ -1,7 +1,7 @@
 //! Histories that are small enough to judge by eye.
 
 use super::{anomaly_kinds, build_history, is_serializable};
-use crate::{History, Kind, Transaction, Verdict, check, check_with_effort};
+use crate::{History, Kind, Transaction, Verdict, check, check_with_search_budget};
 
 /// Parses a history whose lines are `START END OUTCOME OPERATIONS`, with `'` for `"`.
 fn parse_history(lines: &[&str]) -> History {
@@ -123,8 +123,9 @@ fn surprising_but_valid_histories_pass() {
 #[test]
 fn a_search_at_its_limit_is_undecided() {
     let history = parse_history(&["0 9 ok ['increment','x',2]", "0 8 ok ['read','x',1]"]);
-    let Verdict::Undecided { stuck_at } = check_with_effort(&history, 0) else { panic!("decided") };
-    assert_eq!(stuck_at.index, 1);
+    let verdict = check_with_search_budget(&history, 0);
+    let Verdict::Undecided { unplaceable_txn } = verdict else { panic!("decided") };
+    assert_eq!(unplaceable_txn.index, 1);
 }
 
 #[test]

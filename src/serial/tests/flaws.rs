@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{anomaly_kinds, build_history, is_serializable};
 use crate::Workload::{Counters, Lists, Mixed, Registers, Transfers};
-use crate::{Config, Flaw, Kind, Workload, check, generate};
+use crate::{Config, Kind, PlantedDatabaseBug, Workload, check, generate};
 
 #[test]
 fn a_correct_database_passes() {
@@ -26,28 +26,29 @@ fn a_correct_database_passes() {
 #[test]
 fn each_flaw_is_found_and_named() {
     use Kind::*;
-    let planted: [(Flaw, Workload, &[Kind]); 17] = [
-        (Flaw::SplitByKey, Lists, &[PartlyApplied, ReadSkew]),
-        (Flaw::SplitByKey, Registers, &[PartlyApplied]),
-        (Flaw::SplitByKey, Transfers, &[WrongTotal]),
+    use PlantedDatabaseBug::*;
+    let planted: [(PlantedDatabaseBug, Workload, &[Kind]); 17] = [
+        (NonAtomicAcrossKeys, Lists, &[PartlyApplied, ReadSkew]),
+        (NonAtomicAcrossKeys, Registers, &[PartlyApplied]),
+        (NonAtomicAcrossKeys, Transfers, &[WrongTotal]),
         (
-            Flaw::SplitByOperation,
+            InterleavesTransactions,
             Lists,
             &[WriteCycle, IntermediateRead, CircularFlow, Inconsistent],
         ),
-        (Flaw::SplitByOperation, Registers, &[IntermediateRead, CircularFlow]),
-        (Flaw::SnapshotIsolation, Lists, &[WriteSkew]),
-        (Flaw::SnapshotIsolation, Registers, &[WriteSkew]),
-        (Flaw::UncheckedSnapshot, Lists, &[LostUpdate, DivergentList]),
-        (Flaw::UncheckedSnapshot, Registers, &[LostUpdate]),
-        (Flaw::UncheckedSnapshot, Counters, &[LostUpdate]),
-        (Flaw::StaleReplica, Lists, &[StaleRead]),
-        (Flaw::StaleReplica, Registers, &[StaleRead]),
-        (Flaw::ExecutesTwice, Lists, &[Duplicate]),
-        (Flaw::ExecutesTwice, Counters, &[WrongCount]),
-        (Flaw::LosesLastOperation, Lists, &[PartlyApplied]),
-        (Flaw::LosesLastOperation, Transfers, &[WrongTotal]),
-        (Flaw::NoRollback, Lists, &[AbortedRead]),
+        (InterleavesTransactions, Registers, &[IntermediateRead, CircularFlow]),
+        (SnapshotIsolation, Lists, &[WriteSkew]),
+        (SnapshotIsolation, Registers, &[WriteSkew]),
+        (NoWriteConflictCheck, Lists, &[LostUpdate, DivergentList]),
+        (NoWriteConflictCheck, Registers, &[LostUpdate]),
+        (NoWriteConflictCheck, Counters, &[LostUpdate]),
+        (StaleReplica, Lists, &[StaleRead]),
+        (StaleReplica, Registers, &[StaleRead]),
+        (ExecutesTwice, Lists, &[Duplicate]),
+        (ExecutesTwice, Counters, &[WrongCount]),
+        (LosesLastOperation, Lists, &[PartlyApplied]),
+        (LosesLastOperation, Transfers, &[WrongTotal]),
+        (NoRollback, Lists, &[AbortedRead]),
     ];
     for (flaw, workload, expected) in planted {
         let found = detected_anomalies(flaw, workload);
@@ -59,17 +60,20 @@ fn each_flaw_is_found_and_named() {
 /// A model database with weaker isolation must yield only the anomalies that its isolation level permits.
 #[test]
 fn weaker_isolation_yields_only_its_own_anomalies() {
-    assert_eq!(detected_anomalies(Flaw::StaleReplica, Lists), BTreeSet::from([Kind::StaleRead]));
-    let found = detected_anomalies(Flaw::SnapshotIsolation, Lists);
+    let found = detected_anomalies(PlantedDatabaseBug::StaleReplica, Lists);
+    assert_eq!(found, BTreeSet::from([Kind::StaleRead]));
+    let found = detected_anomalies(PlantedDatabaseBug::SnapshotIsolation, Lists);
     assert!(found.is_subset(&BTreeSet::from([Kind::WriteSkew, Kind::StaleRead])), "{found:?}");
 }
 
 /// Returns the anomaly kinds from many short runs. In a long run, the checker would stop at its first failing stage and
 /// miss the other kinds.
-fn detected_anomalies(flaw: Flaw, workload: Workload) -> BTreeSet<Kind> {
-    let config =
-        |seed| Config { flaw: Some(flaw), failed_per_mille: 50, ..Config::new(workload, 20, seed) };
-    (0..300)
-        .flat_map(|seed| anomaly_kinds(&check(&build_history(generate(&config(seed))))))
-        .collect()
+fn detected_anomalies(flaw: PlantedDatabaseBug, workload: Workload) -> BTreeSet<Kind> {
+    let config = |seed| Config {
+        planted_bug: Some(flaw),
+        failed_per_mille: 50,
+        ..Config::new(workload, 20, seed)
+    };
+    let verdicts = (0..300).map(|seed| check(&build_history(generate(&config(seed)))));
+    verdicts.flat_map(|verdict| anomaly_kinds(&verdict)).collect()
 }

@@ -7,7 +7,7 @@ fn lines_are_read_as_they_were_written() {
     for transaction in generate(&Config::new(Workload::Mixed, 300, 1)) {
         assert_eq!(Transaction::from_json(&transaction.to_json()), Ok(transaction));
     }
-    for header in [Header::default(), Header { clock: Some("a \"clock\"".into()) }] {
+    for header in [Header::default(), Header { clock_id: Some("a \"clock\"".into()) }] {
         assert!(Header::is_transaction_file(&header.to_json()));
         assert_eq!(Header::from_json(&header.to_json()), Ok(header));
     }

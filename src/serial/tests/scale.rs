@@ -21,7 +21,7 @@ fn transaction_at(time: i64, operations: Vec<Operation>) -> Transaction {
 fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
     let ring = (0..TXN_COUNT)
         .map(|key| transaction_at(0, vec![read_op(key, None), write_op((key + 1) % TXN_COUNT, 1)]));
-    let Verdict::Violated { anomalies, count: 1 } = check(&build_history(ring)) else {
+    let Verdict::Violated { anomalies, anomaly_count: 1 } = check(&build_history(ring)) else {
         panic!("one cycle")
     };
     assert_eq!(anomalies[0].kind, Kind::WriteSkew);
@@ -29,7 +29,7 @@ fn a_cycle_through_all_transactions_is_found_and_shortened_for_the_reader() {
 }
 
 #[test]
-fn a_stale_read_after_a_long_time_has_a_cycle_of_two() {
+fn very_stale_read_is_reported_as_a_cycle_of_two_transactions() {
     let writes = (0..TXN_COUNT).map(|time| transaction_at(time, vec![write_op(0, time)]));
     let verdict =
         check(&build_history(writes.chain([transaction_at(TXN_COUNT, vec![read_op(0, Some(0))])])));
@@ -53,9 +53,10 @@ fn one_transaction_over_many_keys_passes() {
     assert!(is_serializable(&check(&build_history(readers.chain([writer])))));
 }
 
-/// The search must backtrack over 40 unrelated choices to find that the increment that ends first is ordered last.
+/// The increment that finishes first must be ordered last. The search tries it first, and must then backtrack past 40
+/// unrelated choices to correct that.
 #[test]
-fn a_wrong_choice_is_found_behind_unrelated_ones() {
+fn search_backtracks_past_unrelated_transactions_to_fix_an_early_choice() {
     let until = |end, operation| Transaction::new(0, 0..=end, Outcome::Ok, vec![operation]);
     let add = |by| Operation::Increment { key: 0.into(), by, result: None };
     let counter = [until(1, add(1)), until(3, read_op(0, Some(2))), until(4, add(2))];

@@ -106,14 +106,14 @@ pub(super) fn open_store(matches: &ArgMatches, location: &str) -> Result<Store, 
 }
 
 /// Returns the size in bytes of the backup at `location`. Tolerates a backup that a schedule has just deleted.
-pub(super) fn backup_size(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
+pub(super) fn backup_size_bytes(matches: &ArgMatches, location: &str) -> Result<u64, Failure> {
     Ok(Store::list_location(location, &RetryPolicy::with_timeout(timeout_from_args(matches)))?
         .total_bytes)
 }
 
 pub(super) fn restore_point_choice(matches: &ArgMatches) -> RestorePointSelector {
     let number = matches.get_one("cut").copied().map(RestorePointSelector::Number);
-    let time = matches.get_one("at").copied().map(RestorePointSelector::At);
+    let time = matches.get_one("at").copied().map(RestorePointSelector::AtOrBefore);
     number.or(time).unwrap_or(RestorePointSelector::Newest)
 }
 
@@ -131,7 +131,7 @@ fn location_argument() -> Arg {
 
 pub(super) fn restore_point_args() -> [Arg; 3] {
     let help = "Use the last cut at or before this RFC 3339 time; default: the newest cut";
-    let at = value_flag("at", "TIME", help).value_parser(parse_time);
+    let at = value_flag("at", "TIME", help).value_parser(parse_rfc3339_time);
     let cut = value_flag("cut", "NUMBER", "Use this cut, and ignore everything after it")
         .value_parser(value_parser!(u64).range(1..))
         .conflicts_with("at");
@@ -150,7 +150,7 @@ fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
         .ok_or("write a cluster's 16 hex digits, as `sunstar inspect backup` shows them")
 }
 
-fn parse_time(text: &str) -> Result<WallTime, &'static str> {
+fn parse_rfc3339_time(text: &str) -> Result<WallTime, &'static str> {
     let time = DateTime::parse_from_rfc3339(text).ok();
     let micros = time.and_then(|time| u64::try_from(time.timestamp_micros()).ok());
     micros.map(WallTime).ok_or("write a time with its zone, such as 2026-03-02T14:30:00Z")

@@ -10,7 +10,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use sunstar_admin::UsersAndSettings;
 use sunstar_backup::{
-    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, RestorePoint,
+    Backup, BackupError, BackupIds, BackupIo, Progress, ReplicaId, Request, Response, RestorePoint,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
 use sunstar_cli::failure::Failure;
@@ -28,7 +28,7 @@ use super::snapshot_retry::FailedAttempt;
 use super::store::Store;
 use super::store_retry::RetryPolicy;
 use super::summary::{Summary, describe};
-use super::uploads::{BackupFileSink, UploadOrder, Uploads};
+use super::uploads::{BackupFileSink, UploadOrdering, Uploads};
 use super::{arguments, reading};
 
 /// The interval between restore points with `--follow`.
@@ -76,7 +76,7 @@ fn check_location(location: &str, timeout: Duration) -> Result<(), Failure> {
     let is_numbered = |name: &BackupName| name.serial.is_some();
     let listing = Store::list_location(location, &RetryPolicy::with_timeout(timeout))?;
     if BackupName::parse(location).as_ref().is_some_and(is_numbered)
-        || listing.expected_files == 0 && listing.backups.iter().any(is_numbered)
+        || listing.expected_file_count == 0 && listing.backups.iter().any(is_numbered)
     {
         return Err(Failure::general(format!(
             "{location} belongs to a schedule; choose a new location"
@@ -92,9 +92,9 @@ fn back_up_to(
     options: BackupOptions,
 ) -> Result<(RestorePoint, u64), Failure> {
     let retries = RetryPolicy::with_timeout(options.timeout);
-    let uploads = Uploads::new(Store::create(location, &retries)?, UploadOrder::Sequential);
-    let mut run =
-        BackupRun { is_stopped: retries.is_stopped, ..BackupRun::new(uploads, links, &options) };
+    let uploads = Uploads::new(Store::create(location, &retries)?, UploadOrdering::Sequential);
+    let is_stop_requested = retries.is_stop_requested;
+    let mut run = BackupRun { is_stop_requested, ..BackupRun::new(uploads, links, &options) };
     let mut backup = run.open()?;
     run.set_users_and_settings(&mut backup, options.metadata);
     let point = if let Some(mut follower) = options.reporter {
@@ -138,7 +138,7 @@ struct BackupRun<S> {
     last_progress_at: Instant,
     progress: ProgressPrinter,
     /// Set by `SIGINT` or `SIGTERM`.
-    is_stopped: Arc<AtomicBool>,
+    is_stop_requested: Arc<AtomicBool>,
 }
 
 impl BackupRun<Uploads> {
@@ -148,7 +148,7 @@ impl BackupRun<Uploads> {
             let identity = BackupIds { backup_id: fastrand::u64(..), cluster };
             return Backup::create(self, identity).map_err(Failure::general);
         };
-        let (store, other) = (&self.sink.store, chain.identity().cluster);
+        let (store, other) = (&self.sink.store, chain.backup_ids().cluster);
         if other != cluster {
             return Err(Failure::general(format!(
                 "{store} holds a backup of cluster {:016x}, but this is {:016x}; choose a new location",
@@ -169,8 +169,8 @@ impl BackupRun<Uploads> {
         let mut point = self.add_restore_point(backup, Duration::MAX)?;
         self.sink.store.has_restore_point = true;
         for signal in [SIGINT, SIGTERM] {
-            flag::register_conditional_default(signal, self.is_stopped.clone())
-                .and_then(|_| flag::register(signal, self.is_stopped.clone()))
+            flag::register_conditional_default(signal, self.is_stop_requested.clone())
+                .and_then(|_| flag::register(signal, self.is_stop_requested.clone()))
                 .map_err(Failure::general)?;
         }
         loop {
@@ -200,7 +200,7 @@ impl<S: BackupFileSink> BackupRun<S> {
             written_bytes: 0,
             last_progress_at: now(),
             progress: ProgressPrinter::new(),
-            is_stopped: Arc::default(),
+            is_stop_requested: Arc::default(),
         }
     }
 
@@ -220,7 +220,7 @@ impl<S: BackupFileSink> BackupRun<S> {
         (self.last_progress_at, self.progress) = (now(), ProgressPrinter::new());
         loop {
             let started_at = now();
-            let error = match self.check_signals().and_then(|()| backup.add_point(self)) {
+            let error = match self.check_signals().and_then(|()| backup.add_restore_point(self)) {
                 Ok(point) => return Ok(point),
                 Err(error) => error,
             };
@@ -230,7 +230,7 @@ impl<S: BackupFileSink> BackupRun<S> {
     }
 
     fn check_signals(&self) -> Result<(), BackupError> {
-        let is_stopped = self.is_stopped.load(Ordering::Relaxed);
+        let is_stopped = self.is_stop_requested.load(Ordering::Relaxed);
         if is_stopped { Err(BackupError::Fatal("interrupted".to_owned())) } else { Ok(()) }
     }
 }
@@ -250,7 +250,7 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
         })
     }
 
-    fn exchange(&mut self, requests: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+    fn exchange(&mut self, requests: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>> {
         self.link_pool.request_all(requests)
     }
 
@@ -258,8 +258,8 @@ impl<S: BackupFileSink> BackupIo for BackupRun<S> {
         self.rate_limit.bytes_per_fetch_max()
     }
 
-    fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
-        self.link_pool.keep_resending(requests, limit);
+    fn repeat(&mut self, requests: &[(ReplicaId, Request)], limit: Micros) {
+        self.link_pool.resend_in_background(requests, limit);
     }
 
     fn refusal_amid_restore(&self) -> Option<BackupError> {

@@ -1,17 +1,18 @@
-//! Divides a backup into batches of slots that fit the scratch space, and finds the parts that each needs.
+//! Splits a backup's slots into batches that fit the temporary disk space, and finds the files that each batch needs.
 //!
-//! Slots that were copied at the same time share their parts. Batching these slots together reads the backup about once
-//! in total, whereas batches by slot number would each read all of it.
+//! Slots that were backed up at the same time are in the same files. Batching them together reads each file about once,
+//! whereas batching by slot number would read the whole backup for every batch.
 
 use std::ops::Range;
 
 use sunstar_base::collections::ColdSort;
 use sunstar_base::{SLOT_COUNT, Slot};
 
-use super::spool::{SLOTS_PER_BUCKET, interleaved_buckets};
+use super::spool::{SLOTS_PER_BUCKET, interleaved_bucket_order};
 
-/// Limits the ranges of file numbers indexed per slot, as with `--follow` a slot may be in every second backup file.
-const FILE_RANGES_PER_SLOT_MAX: usize = 8;
+/// The most ranges of backup file numbers remembered for one slot. With `--follow`, a slot may appear in every second
+/// file, which would otherwise take one range per file.
+const INDEXED_FILE_RANGES_MAX: usize = 8;
 
 /// Maps each slot to the backup files that hold its data.
 pub(super) struct SlotFileIndex(Vec<SlotFiles>);
@@ -21,14 +22,14 @@ struct SlotFiles {
     /// The size of the slot's data in the temporary spool files.
     bytes: u64,
     /// Ascending ranges of backup file numbers that include every file with data of this slot.
-    file_ranges: Vec<Range<u64>>,
+    file_number_ranges: Vec<Range<u64>>,
 }
 
 /// A set of slots that are extracted from the backup in one pass.
 pub(super) struct SlotBatch {
     pub(super) slots: Vec<Slot>,
     /// The numbers of the backup files to read, as ascending, disjoint ranges.
-    file_ranges: Vec<Range<u64>>,
+    file_number_ranges: Vec<Range<u64>>,
 }
 
 impl SlotFileIndex {
@@ -38,10 +39,10 @@ impl SlotFileIndex {
 
     /// Records that backup file number `part` holds a chunk of `slot`. Files must be added in ascending order.
     pub(super) fn add(&mut self, slot: Slot, part: u64, chunk_bytes: u64) {
-        let SlotFiles { bytes, file_ranges } = &mut self.0[slot.position()];
+        let SlotFiles { bytes, file_number_ranges: file_ranges } = &mut self.0[slot.position()];
         *bytes += chunk_bytes;
-        push_merged_range(file_ranges, part..part + 1);
-        if file_ranges.len() > FILE_RANGES_PER_SLOT_MAX {
+        push_or_merge_range(file_ranges, part..part + 1);
+        if file_ranges.len() > INDEXED_FILE_RANGES_MAX {
             let nearest = (1..file_ranges.len())
                 .min_by_key(|&at| file_ranges[at].start - file_ranges[at - 1].end);
             let nearest = nearest.expect("there are several");
@@ -49,7 +50,7 @@ impl SlotFileIndex {
         }
     }
 
-    pub(super) fn slot_bytes_max(&self) -> u64 {
+    pub(super) fn largest_slot_bytes(&self) -> u64 {
         self.0.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
 
@@ -59,11 +60,13 @@ impl SlotFileIndex {
             Slot::all().map(|it| (self.0[it.position()].first_file_number(), it)).collect();
         copied.cold_sort();
         let plain = self.split_into_batches(copied.iter().map(|it| it.1), bytes_max);
-        // Also try interleaving the slots, as a single-group backup's order would fill the target's groups one by one.
-        let order = interleaved_buckets()
+        // Also try an interleaved slot order, which fills the target cluster's groups evenly. In the order of a backup
+        // taken from a single group, the restore would fill one group at a time.
+        let order = interleaved_bucket_order()
             .flat_map(|at| &copied[at * SLOTS_PER_BUCKET..][..SLOTS_PER_BUCKET]);
         let striped = self.split_into_batches(order.map(|it| it.1), bytes_max);
-        if total_file_reads(&striped) <= total_file_reads(&plain) * 5 / 4 { striped } else { plain }
+        let files_max = count_files_to_read(&plain) * 5 / 4;
+        if count_files_to_read(&striped) <= files_max { striped } else { plain }
     }
 
     fn split_into_batches(
@@ -75,48 +78,48 @@ impl SlotFileIndex {
         for slot in order {
             let bytes = self.0[slot.position()].bytes;
             if sum + bytes > bytes_max && !slots.is_empty() {
-                batches.push(self.make_batch(std::mem::take(&mut slots)));
+                batches.push(self.batch_for_slots(std::mem::take(&mut slots)));
                 sum = 0;
             }
             slots.push(slot);
             sum += bytes;
         }
-        batches.push(self.make_batch(slots));
+        batches.push(self.batch_for_slots(slots));
         batches
     }
 
-    fn make_batch(&self, slots: Vec<Slot>) -> SlotBatch {
-        let all = slots.iter().flat_map(|slot| &self.0[slot.position()].file_ranges);
-        let (mut all, mut file_ranges): (Vec<_>, _) =
+    fn batch_for_slots(&self, slots: Vec<Slot>) -> SlotBatch {
+        let all = slots.iter().flat_map(|slot| &self.0[slot.position()].file_number_ranges);
+        let (mut all, mut file_number_ranges): (Vec<_>, _) =
             (all.map(|it| (it.start, it.end)).collect(), Vec::new());
         all.cold_sort();
         for (start, end) in all {
-            push_merged_range(&mut file_ranges, start..end);
+            push_or_merge_range(&mut file_number_ranges, start..end);
         }
-        SlotBatch { slots, file_ranges }
+        SlotBatch { slots, file_number_ranges }
     }
 }
 
 impl SlotFiles {
     /// Returns the number of the first backup file that holds data of the slot.
     fn first_file_number(&self) -> u64 {
-        self.file_ranges.first().map_or(0, |run| run.start)
+        self.file_number_ranges.first().map_or(0, |run| run.start)
     }
 }
 
 impl SlotBatch {
     /// Returns the numbers of the backup files that must be read for this batch of slots, in ascending order.
     pub(super) fn file_numbers(&self) -> impl Iterator<Item = u64> {
-        self.file_ranges.iter().cloned().flatten()
+        self.file_number_ranges.iter().cloned().flatten()
     }
 }
 
-pub(super) fn total_file_reads(batches: &[SlotBatch]) -> u64 {
-    batches.iter().flat_map(|it| &it.file_ranges).map(|run| run.end - run.start).sum()
+pub(super) fn count_files_to_read(batches: &[SlotBatch]) -> u64 {
+    batches.iter().flat_map(|it| &it.file_number_ranges).map(|run| run.end - run.start).sum()
 }
 
 /// Appends a range, merging it with the last one if they touch. It must not start before the last one.
-fn push_merged_range(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
+fn push_or_merge_range(runs: &mut Vec<Range<u64>>, run: Range<u64>) {
     match runs.last_mut() {
         Some(last) if run.start <= last.end => last.end = last.end.max(run.end),
         _ => runs.push(run),
@@ -158,7 +161,7 @@ mod tests {
             (0..32).for_each(|part| index.add(slot, turn * 32 + part, 1));
         }
         let batches = index.plan_batches(256 * 32);
-        assert_eq!((batches.len(), total_file_reads(&batches)), (64, 128 * 32));
+        assert_eq!((batches.len(), count_files_to_read(&batches)), (64, 128 * 32));
     }
 
     #[test]

@@ -19,19 +19,19 @@ use super::slot_assignment::{self, NodeCapacities, SlotOwner};
 const MEMORY_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A node starts evicting keys when its free memory falls to `--memory` divided by this value.
-const EVICTION_MARGIN_DIVISOR: u64 = 16;
+const EVICT_FREE_MEMORY_DIVISOR: u64 = 16;
 
 /// The eviction memory limit divided by this is reserved for sessions and the shard master's state.
 const MEMORY_RESERVE_DIVISOR: u64 = 128;
 
-/// A backup may exceed the eviction memory limit by that limit divided by this, because the data of a full cache is at
-/// or just above the limit.
-const CACHE_OVERSHOOT_DIVISOR: u64 = 8;
+/// A backup may exceed the memory limit of an evicting cluster by 1/N of that limit, where N is this divisor. Otherwise
+/// a full cache, whose data is at or just above the limit, could not be restored.
+const OVER_MEMORY_LIMIT_DIVISOR: u64 = 8;
 
-/// The cluster's settings during the restore, and after the backup's settings have been applied.
+/// Two sets of cluster settings: those in force during the restore, and those once the backup's are applied.
 pub(super) struct MemorySettings {
     current_settings: ClusterSettings,
-    restored_settings: ClusterSettings,
+    settings_after_restore: ClusterSettings,
 }
 
 impl MemorySettings {
@@ -44,16 +44,16 @@ impl MemorySettings {
         let (mut current_settings, stored) =
             (ClusterSettings::default(), master.users_and_settings()?.settings);
         stored.iter().flatten().for_each(|(name, value)| current_settings.set(name, value));
-        let mut restored_settings = current_settings.clone();
+        let mut settings_after_restore = current_settings.clone();
         let from_backup = metadata.and_then(|it| it.settings.as_ref());
         let from_backup =
             from_backup.filter(|_| stored.is_some() && !matches.get_flag("keys-only"));
         for (name, value) in from_backup.into_iter().flatten() {
             if matches.get_flag("replace-users") || current_settings.get(name).is_none() {
-                restored_settings.set(name, value);
+                settings_after_restore.set(name, value);
             }
         }
-        Ok(Self { current_settings, restored_settings })
+        Ok(Self { current_settings, settings_after_restore })
     }
 
     /// Whether the cluster evicts keys now.
@@ -83,7 +83,7 @@ impl MemorySettings {
         let refuse = |excess: String, remedy: &str| {
             Err(Failure::general(format!("{excess}, so the cluster's data is unchanged; {remedy}")))
         };
-        let is_large = |capacity: u64| needed > capacity + capacity / CACHE_OVERSHOOT_DIVISOR;
+        let is_large = |capacity: u64| needed > capacity + capacity / OVER_MEMORY_LIMIT_DIVISOR;
         if let Some(memory) = memory.filter(|&it| it < needed) {
             return refuse(excess("which has", memory), "raise --memory, or add nodes");
         }
@@ -98,9 +98,9 @@ impl MemorySettings {
             warning = Some(format!("{excess}: some keys may be evicted"));
         }
         let may_evict = warning.is_some();
-        if let Some(capacity) = exceeded_limit(&self.restored_settings) {
+        if let Some(capacity) = exceeded_limit(&self.settings_after_restore) {
             let excess = excess("where its own `maxmemory` and policy leave", capacity);
-            let evicts = Eviction::of(&self.restored_settings).is_some();
+            let evicts = Eviction::of(&self.settings_after_restore).is_some();
             if evicts && is_large(capacity) {
                 let remedy = "set a higher `maxmemory` in the cluster and omit --replace-users, or add --keys-only";
                 return refuse(excess, remedy);
@@ -130,7 +130,7 @@ fn effective_memory_limit(settings: &ClusterSettings, memory: Option<u64>) -> Op
         return maxmemory(settings);
     }
     let limits =
-        maxmemory(settings).into_iter().chain(memory.map(|it| it - it / EVICTION_MARGIN_DIVISOR));
+        maxmemory(settings).into_iter().chain(memory.map(|it| it - it / EVICT_FREE_MEMORY_DIVISOR));
     limits.min().map(|it| it - it / MEMORY_RESERVE_DIVISOR)
 }
 
@@ -175,7 +175,7 @@ impl<'a> CapacityCheck<'a> {
     /// Returns how many bytes each node can hold both during and after the restore. Omits nodes of unknown memory.
     pub(super) fn node_capacities(&self) -> NodeCapacities {
         let least = |&(node, memory): &(NodeId, Option<u64>)| {
-            let limits = [&self.limits.current_settings, &self.limits.restored_settings]
+            let limits = [&self.limits.current_settings, &self.limits.settings_after_restore]
                 .map(|it| effective_memory_limit(it, memory));
             Some((node, limits.into_iter().flatten().fold(memory?, u64::min)))
         };
@@ -183,15 +183,15 @@ impl<'a> CapacityCheck<'a> {
     }
 
     pub(super) fn fits(&self, owners: &[SlotOwner]) -> bool {
-        self.check_assignment(owners, |_| {}).is_ok()
+        self.check_slots_fit_nodes(owners, |_| {}).is_ok()
     }
 
     /// Checks that the backup fits with the current shard map. Returns whether keys may be evicted during the restore.
     pub(super) fn check(&self, master: &MasterClient) -> Result<bool, Failure> {
-        self.check_assignment(&slot_assignment::current_slot_owners(&master.placement()?), log)
+        self.check_slots_fit_nodes(&slot_assignment::current_slot_owners(&master.placement()?), log)
     }
 
-    fn check_assignment(&self, owners: &[SlotOwner], note: fn(&str)) -> Result<bool, Failure> {
+    fn check_slots_fit_nodes(&self, owners: &[SlotOwner], note: fn(&str)) -> Result<bool, Failure> {
         let mut may_evict = false;
         for &(node, memory) in &self.node_memory {
             let sum = |bytes| slot_assignment::bytes_on_node(owners, node, bytes);

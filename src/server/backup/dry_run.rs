@@ -64,7 +64,7 @@ impl DryRun {
         let command = Command { sequence, operation: Operation::Call { slot, call } };
         let mut batch =
             self.state_machine.begin_batch(session, sequence).expect("it was just opened");
-        let answer = batch.apply(Position { index, position: 0 }, Some(command));
+        let answer = batch.apply(Position { index, within_entry: 0 }, Some(command));
         self.state_machine.close_session(session);
         match answer.reply.as_deref() {
             Some([b'*', ..]) => Ok(()),
@@ -102,7 +102,7 @@ pub(super) fn loadslot_commands(
 ) -> impl Iterator<Item = (Vec<u8>, bool)> {
     let (mut pieces, date_ahead) = (export.all_chunks(Index::ZERO), date_ahead.to_string());
     std::iter::from_fn(move || {
-        let piece = pieces.next_piece(LOAD_CHUNK_BYTES)?;
+        let piece = pieces.next_chunk(LOAD_CHUNK_BYTES)?;
         Some((call_of([b"LOADSLOT", date_ahead.as_bytes(), &piece]), pieces.is_finished()))
     })
 }

@@ -16,7 +16,7 @@ const ENDPOINT_VARIABLES: [&str; 6] = [
 ];
 
 /// Variables whose values become part of a header or a host name.
-const TOKEN_VARIABLES: [&str; 5] = [
+const HEADER_OR_HOST_ENV_VARS: [&str; 5] = [
     "AWS_ACCESS_KEY_ID",
     "AWS_DEFAULT_REGION",
     "AWS_REGION",
@@ -42,7 +42,7 @@ fn check_env_vars(mut variables: BTreeMap<&str, &str>) -> Result<(), String> {
     }
     for (name, value) in variables {
         let is_endpoint = ENDPOINT_VARIABLES.contains(&name);
-        if (is_endpoint || TOKEN_VARIABLES.contains(&name))
+        if (is_endpoint || HEADER_OR_HOST_ENV_VARS.contains(&name))
             && !value.bytes().all(|it| it.is_ascii_graphic())
         {
             return Err(format!(

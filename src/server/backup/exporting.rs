@@ -26,7 +26,7 @@ use super::progress::{ProgressPrinter, format_time, log};
 use super::rate_limit::RateLimit;
 use super::reading::KeyTotals;
 use super::selection::{self, SelectedBackup};
-use super::spool::Spool;
+use super::spool::SpoolFile;
 use super::spooler::spool_from_cluster;
 use super::summary::{Summary, print_result};
 
@@ -99,7 +99,7 @@ fn export_to_file(matches: &ArgMatches) -> Result<Summary, Failure> {
 ///
 /// # Errors
 /// If the file cannot be produced.
-pub fn export_for_sync(source: &BackupSource) -> Result<File, String> {
+pub fn export_rdb_for_sync_command(source: &BackupSource) -> Result<File, String> {
     let make = || {
         let links = LinkPool::for_own_cluster(source);
         let (spool, point) = spool_from_cluster(links, RateLimit::Unlimited, SYNC_EXPORT_TIMEOUT)?;
@@ -112,7 +112,7 @@ pub fn export_for_sync(source: &BackupSource) -> Result<File, String> {
 }
 
 fn write_rdb(
-    mut spool: Spool,
+    mut spool: SpoolFile,
     point: &RestorePoint,
     file: &File,
     RdbDialect { has_functions, is_for_redis_8_8, is_for_valkey }: RdbDialect,
@@ -136,7 +136,7 @@ fn write_rdb(
                 .for_redis_8_8(is_for_redis_8_8)
                 .for_valkey(is_for_valkey)
         });
-        round.write(writer, point.expiry_offsets.get(slot), &mut warn).map_err(&unwritable)?;
+        round.write(writer, point.wall_clock_offsets.get(slot), &mut warn).map_err(&unwritable)?;
         totals.key_count += round.key_count();
         totals.digest = totals.digest.wrapping_add(round.digest());
         let (slots, keys) = (slot.number(), totals.key_count);
@@ -150,7 +150,7 @@ fn write_rdb(
 /// Copies a consistent snapshot to a temporary file, from the `--backup` location or else the running cluster.
 fn spool_snapshot(
     matches: &ArgMatches,
-) -> Result<(Spool, RestorePoint, Option<SelectedBackup>), Failure> {
+) -> Result<(SpoolFile, RestorePoint, Option<SelectedBackup>), Failure> {
     let Some(location) = matches.get_one::<String>("backup") else {
         let (rate, timeout) =
             (arguments::rate_limit(matches), arguments::timeout_from_args(matches));

@@ -44,7 +44,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_placement::BackupFilter;
 
 pub use self::arguments::{backup_arguments, inspect_command, list_command, restore_arguments};
-pub use self::exporting::{export, export_command, export_for_sync};
+pub use self::exporting::{export, export_command, export_rdb_for_sync_command};
 pub use self::progress::wall_time;
 use self::progress::{format_size, format_time};
 use self::reading::VerifiedBackup;

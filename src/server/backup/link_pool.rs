@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sunstar_admin::BackupSource;
-use sunstar_backup::{Replica, Request, Response};
+use sunstar_backup::{ReplicaId, Request, Response};
 use sunstar_base::limits::CLIENT_FRAME_BODY_MAX;
 use sunstar_base::{AlignedBuf, ClusterId, CoreId, GroupId, Micros, NodeId};
 use sunstar_cli::failure::Failure;
@@ -34,12 +34,12 @@ use super::progress::now;
 const IO_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long to wait for one reply while a group reports being busy. After that, the caller's timeout applies.
-const BUSY_GROUP_WAIT_MAX: Duration = Duration::from_secs(10);
+const BUSY_GROUP_REPLY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The interval at which the background thread resends its requests.
 const RESEND_INTERVAL: Duration = Duration::from_millis(250);
 
-const ADDRESS_HINT: &str =
+const WRONG_ADDRESS_HINT: &str =
     "the client addresses in `sunstar ctl nodes` must lead to those nodes from this machine";
 
 /// A pool with one connection per core, each opened on demand.
@@ -49,10 +49,10 @@ pub(super) struct LinkPool {
     /// The nodes at whose addresses another cluster answered the last attempt to connect.
     wrong_cluster_nodes: BTreeSet<NodeId>,
     /// The number of cores that each node reported.
-    core_counts: BTreeMap<NodeId, u16>,
+    core_count_by_node: BTreeMap<NodeId, u16>,
     connections: BTreeMap<(NodeId, CoreId), Link>,
     /// The index in `addresses` (modulo its length) of the node from which the shard map is fetched.
-    map_source_index: usize,
+    shard_map_node_index: usize,
     /// The ID of the last request. IDs are never reused, and 0 is reserved for a group's "still busy" messages.
     last_request_id: u64,
     /// The credentials, the TLS settings, and the ID of the cluster that every connection must reach.
@@ -69,7 +69,7 @@ impl LinkPool {
         _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
         let addresses =
             master.placement()?.nodes.into_iter().map(|it| (it.node, it.client_address)).collect();
-        let auth_and_tls = connection::security().clone().with_cluster(master.cluster_id()?);
+        let auth_and_tls = connection::auth_and_tls().clone().with_cluster(master.cluster_id()?);
         Ok(Self { addresses, auth_and_tls, ..Self::default() })
     }
 
@@ -86,23 +86,25 @@ impl LinkPool {
         let addresses: Vec<_> = self.addresses.values().collect();
         let client = Client::connect_with(&addresses, Options::default(), &self.auth_and_tls);
         client.map_err(|error| match error {
-            ConnectError::Refused(_) => Failure::unreachable(format!("{error}; {ADDRESS_HINT}")),
+            ConnectError::Refused(_) => {
+                Failure::unreachable(format!("{error}; {WRONG_ADDRESS_HINT}"))
+            }
             _ => Failure::unreachable(error),
         })
     }
 
     /// Selects a different node for the next shard map fetch, because the current one may be partitioned.
-    pub(super) const fn rotate_map_source(&mut self) {
-        self.map_source_index += 1;
+    pub(super) const fn switch_shard_map_node(&mut self) {
+        self.shard_map_node_index += 1;
     }
 
     pub(super) fn fetch_map(&mut self) -> Result<ClusterView, String> {
         let nodes: Vec<_> = self.addresses.keys().copied().collect();
         let mut failures = Vec::new();
         for _ in &nodes {
-            let node = nodes[self.map_source_index % nodes.len()];
-            match self.get_or_connect(Replica { node, group: GroupId(1) }).and_then(Link::fetch_map)
-            {
+            let node = nodes[self.shard_map_node_index % nodes.len()];
+            let replica = ReplicaId { node, group: GroupId(1) };
+            match self.get_or_connect(replica).and_then(Link::fetch_map) {
                 Ok(map) => {
                     let nodes = map.nodes.iter().map(|it| (it.node, it.client_address.clone()));
                     self.addresses = nodes.collect();
@@ -110,7 +112,7 @@ impl LinkPool {
                 }
                 Err(error) => failures.push(self.disconnect(node, &error)),
             }
-            self.rotate_map_source();
+            self.switch_shard_map_node();
         }
         Err(format!("no client port answers: {}", failures.join(", ")))
     }
@@ -123,7 +125,7 @@ impl LinkPool {
     /// Sends each request to its replica, then waits for all responses or errors.
     pub(super) fn request_all(
         &mut self,
-        requests: &[(Replica, Request)],
+        requests: &[(ReplicaId, Request)],
     ) -> Vec<Result<Response, String>> {
         let (mut failures, first) = (BTreeMap::new(), self.last_request_id + 1);
         self.last_request_id += requests.len() as u64;
@@ -151,7 +153,11 @@ impl LinkPool {
 
     /// Implements [`BackupIo::repeat`](sunstar_backup::BackupIo::repeat): keeps resending `requests` from a thread with
     /// its own connections, because the calling thread blocks on I/O.
-    pub(super) fn keep_resending(&mut self, requests: &[(Replica, Request)], limit: Micros) {
+    pub(super) fn resend_in_background(
+        &mut self,
+        requests: &[(ReplicaId, Request)],
+        limit: Micros,
+    ) {
         if let Some((stop, handle)) = self.resend_thread.take() {
             drop(stop);
             let _ = handle.join();
@@ -172,7 +178,7 @@ impl LinkPool {
 
     fn resend_until_stopped(
         &mut self,
-        requests: &[(Replica, Request)],
+        requests: &[(ReplicaId, Request)],
         limit: Duration,
         stopped: &Receiver<()>,
     ) {
@@ -211,8 +217,9 @@ impl LinkPool {
         }
     }
 
-    fn get_or_connect(&mut self, Replica { group, node }: Replica) -> io::Result<&mut Link> {
-        let known = self.core_counts.get(&node).map(|&smp| (node, ShardMap::home_core(group, smp)));
+    fn get_or_connect(&mut self, ReplicaId { group, node }: ReplicaId) -> io::Result<&mut Link> {
+        let core_count = self.core_count_by_node.get(&node);
+        let known = core_count.map(|&smp| (node, ShardMap::core_of_group(group, smp)));
         if let Some(key) = known.filter(|key| self.connections.contains_key(key)) {
             return Ok(self.connections.get_mut(&key).expect("looked at above"));
         }
@@ -224,13 +231,13 @@ impl LinkPool {
             self.wrong_cluster_nodes.insert(node);
             let (found, expected) = (hello.cluster.0, self.auth_and_tls.cluster.0);
             return Err(io::Error::other(format!(
-                "another cluster answers: {found:016x}, not {expected:016x}; {ADDRESS_HINT}"
+                "another cluster answers: {found:016x}, not {expected:016x}; {WRONG_ADDRESS_HINT}"
             )));
         }
         if let Some(refusal) = hello.refusal {
             return Err(io::Error::other(refusal));
         }
-        self.core_counts.insert(node, hello.smp.max(1));
+        self.core_count_by_node.insert(node, hello.smp.max(1));
         Ok(self.connections.entry((node, hello.core)).or_insert(link))
     }
 
@@ -313,8 +320,8 @@ impl Link {
         let (mut buffer, started) = (AlignedBuf::new(), now());
         loop {
             match scan_frame(&buffer, CLIENT_FRAME_BODY_MAX).map_err(io::Error::other)? {
-                FrameScan::Frame(frame) if is_busy_notice(&frame) => {
-                    if started.elapsed() >= BUSY_GROUP_WAIT_MAX {
+                FrameScan::Frame(frame) if is_group_busy_notice(&frame) => {
+                    if started.elapsed() >= BUSY_GROUP_REPLY_WAIT_MAX {
                         return Err(io::Error::other("a group is busy with a long command"));
                     }
                     buffer = AlignedBuf::new();
@@ -331,7 +338,7 @@ impl Link {
 }
 
 /// Whether the frame only says that a group is still working on a long command.
-fn is_busy_notice(frame: &Frame<'_>) -> bool {
+fn is_group_busy_notice(frame: &Frame<'_>) -> bool {
     frame.kind == FrameKind::Reply
         && parse_reply(frame)
             .is_ok_and(|reply| (reply.head.request, reply.head.outcome) == (0, Outcome::Overloaded))
@@ -345,7 +352,7 @@ mod tests {
     use sunstar_base::{Index, SessionId};
     use sunstar_wire::client::{Answer, ReplyBuilder, ReplyHead, Status};
 
-    const REPLICA: Replica = Replica { group: GroupId(1), node: NodeId(1) };
+    const TEST_REPLICA: ReplicaId = ReplicaId { group: GroupId(1), node: NodeId(1) };
 
     /// Connects to a mock node that sends `replies`. Each reply's log index equals its request ID.
     fn connect_to_mock(replies: &[(u64, Outcome)]) -> (LinkPool, TcpStream) {
@@ -358,20 +365,20 @@ mod tests {
             if outcome == Outcome::Ok {
                 builder.push(Answer { status: Status::Ok, number: 0, index, position: 0 }, None);
             }
-            let (group, session, leader) = (REPLICA.group, SessionId(0), REPLICA.node);
+            let (group, session, leader) = (TEST_REPLICA.group, SessionId(0), TEST_REPLICA.node);
             let head = ReplyHead { request, group, outcome, session, leader, epoch: 1 };
             builder.encode(&head, &mut bytes);
         }
         node.write_all(&bytes).unwrap();
         let link =
             Link { stream: Box::new(stream), send_buffer: Vec::new(), in_flight: BTreeSet::new() };
-        let (core_counts, connections) =
-            ([(REPLICA.node, 1)].into(), [((REPLICA.node, CoreId(0)), link)].into());
-        (LinkPool { core_counts, connections, ..LinkPool::default() }, node)
+        let (core_count_by_node, connections) =
+            ([(TEST_REPLICA.node, 1)].into(), [((TEST_REPLICA.node, CoreId(0)), link)].into());
+        (LinkPool { core_count_by_node, connections, ..LinkPool::default() }, node)
     }
 
     fn send_reads(links: &mut LinkPool, count: usize) -> Vec<Option<u64>> {
-        let responses = links.request_all(&vec![(REPLICA, Request::Read); count]);
+        let responses = links.request_all(&vec![(TEST_REPLICA, Request::Read); count]);
         responses.into_iter().map(|it| Some(it.ok()?.index.0)).collect()
     }
 

@@ -15,7 +15,7 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let store = arguments::open_store(matches, arguments::backup_location(matches))?;
     let listing = store.list()?;
     if listing.backups.is_empty() {
-        return Err(Failure::general(if listing.expected_files > 0 {
+        return Err(Failure::general(if listing.expected_file_count > 0 {
             format!("{store} is a single backup; `sunstar inspect backup` shows it")
         } else {
             format!("{store} holds no backups of a schedule; check the location")
@@ -24,12 +24,12 @@ pub(super) fn list(matches: &ArgMatches) -> Result<Summary, Failure> {
     let mut rows = vec![["BEGUN", "SIZE", "LOCATION"].map(str::to_owned).to_vec()];
     let mut backups = Vec::<Value>::new();
     let runs = BackupName::newest_first(&listing.backups);
-    let stored = reading::read_ids(&store, &runs)?;
+    let stored = reading::read_backup_ids(&store, &runs)?;
     let clusters: Vec<_> =
         stored.iter().map(|run| run.cluster().map(|it| format!("{:016x}", it.0))).collect();
     for (run, cluster) in runs.iter().zip(&clusters) {
         let (begun, location) = (run.date(), run.path_in(store.root()));
-        let bytes = arguments::backup_size(matches, &location)?;
+        let bytes = arguments::backup_size_bytes(matches, &location)?;
         backups.push(
             json!({ "location": location, "begun": begun, "bytes": bytes, "cluster": cluster }),
         );

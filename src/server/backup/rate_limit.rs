@@ -17,19 +17,21 @@ pub(super) enum RateLimit {
     /// Limits each node to [`DEFAULT_NODE_BYTES_PER_S`] bytes per second.
     PerNode,
     /// Bytes per second from all nodes together.
-    Total(NonZeroU64),
+    WholeCluster(NonZeroU64),
     Unlimited,
 }
 
 impl RateLimit {
     /// Reads the value of `--max-rate` or `--backup-rate`.
     pub(super) fn parse(setting: Option<u64>) -> Self {
-        setting.map_or(Self::PerNode, |it| NonZeroU64::new(it).map_or(Self::Unlimited, Self::Total))
+        setting.map_or(Self::PerNode, |it| {
+            NonZeroU64::new(it).map_or(Self::Unlimited, Self::WholeCluster)
+        })
     }
 
     /// Returns the maximum number of bytes to request from all nodes together in one fetch round.
     pub(super) fn bytes_per_fetch_max(self) -> usize {
-        let Self::Total(rate) = self else { return usize::MAX };
+        let Self::WholeCluster(rate) = self else { return usize::MAX };
         usize::try_from(rate.get() / FETCHES_PER_SECOND).unwrap_or(usize::MAX).max(FETCH_BYTES_MAX)
     }
 
@@ -39,7 +41,7 @@ impl RateLimit {
             Self::PerNode => {
                 progress.busiest_node_bytes as u64 * 1_000_000 / DEFAULT_NODE_BYTES_PER_S
             }
-            Self::Total(rate) => progress.full_copy_bytes as u64 * 1_000_000 / rate,
+            Self::WholeCluster(rate) => progress.full_copy_bytes as u64 * 1_000_000 / rate,
             Self::Unlimited => 0,
         })
     }

@@ -20,7 +20,7 @@ use super::store_retry::{ErrorKind, StoreError};
 use super::summary::describe;
 
 /// Warn if the restore point is this much older than the requested time. A healthy `--follow` has shorter gaps.
-const POINT_AGE_WARN_THRESHOLD: Duration = Duration::from_secs(5);
+const RESTORE_POINT_GAP_TO_WARN: Duration = Duration::from_secs(5);
 
 /// The warning for a snapshot taken while a restore was running, which releases before 0.1.5 allowed.
 const MID_RESTORE_WARNING: &str = "was taken during a restore, and may lack keys";
@@ -30,7 +30,7 @@ pub(super) enum RestorePointSelector {
     Newest,
     Number(u64),
     /// The last restore point at or before this time.
-    At(WallTime),
+    AtOrBefore(WallTime),
 }
 
 /// Verifies all parts of a backup so that it can be continued. Returns `None` if there are no parts.
@@ -40,7 +40,10 @@ pub(super) fn verify_for_resume(store: &Store) -> Result<Option<Verifier>, Failu
 }
 
 /// Reads the backup ID and cluster ID of each scheduled backup from its first file, which holds nothing else.
-pub(super) fn read_ids(store: &Store, runs: &[&BackupName]) -> Result<Vec<StoredBackup>, Failure> {
+pub(super) fn read_backup_ids(
+    store: &Store,
+    runs: &[&BackupName],
+) -> Result<Vec<StoredBackup>, Failure> {
     let mut identified = Vec::new();
     for batch in runs.chunks(READ_AHEAD_FILES) {
         thread::scope(|scope| {
@@ -66,7 +69,7 @@ fn identify_backup(run: &Store) -> Result<StoredBackup, Failure> {
             false
         }
     };
-    let BackupIds { backup_id, cluster } = chain.identity();
+    let BackupIds { backup_id, cluster } = chain.backup_ids();
     let identity = is_known.then_some((backup_id, cluster));
     Ok(StoredBackup { location: run.to_string(), identity })
 }
@@ -85,9 +88,9 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     // A "not found" error counts as damage only if the store's listing also lacks a backup file.
     let is_damage = |kind| {
         kind == ErrorKind::Damaged
-            || kind == ErrorKind::Missing && listing.found_files < listing.expected_files
+            || kind == ErrorKind::Missing && listing.found_file_count < listing.expected_file_count
     };
-    for (download, number) in download_files(store, 0..listing.expected_files) {
+    for (download, number) in download_files(store, 0..listing.expected_file_count) {
         let part = match download {
             Err(error) if !is_damage(error.kind) => return Err(store_outage_error(&error)),
             Err(error) => return Ok(BackupValidity::Invalid(error.cause)),
@@ -107,7 +110,7 @@ pub(super) fn verify_backup(store: &Store) -> Result<BackupValidity, Failure> {
     Ok(match last {
         None => BackupValidity::Invalid("it is unfinished".to_owned()),
         Some((_, true)) => BackupValidity::Invalid(format!("it {MID_RESTORE_WARNING}")),
-        Some((time, false)) => BackupValidity::Valid { time, cluster: chain.identity().cluster },
+        Some((time, false)) => BackupValidity::Valid { time, cluster: chain.backup_ids().cluster },
     })
 }
 
@@ -124,7 +127,7 @@ fn read_backup_files(
     store: &Store,
     mut visit: impl FnMut(BackupFile<'_>) -> Result<bool, Failure>,
 ) -> Result<(Verifier, u64), Failure> {
-    let count = store.list()?.expected_files;
+    let count = store.list()?.expected_file_count;
     let (mut chain, mut total, mut ticker) = (Verifier::default(), 0, ProgressPrinter::new());
     let mut remedy = "no cut before it is complete, so use another backup".to_owned();
     for (download, number) in download_files(store, 0..count) {
@@ -170,10 +173,11 @@ impl VerifiedBackup {
         choice: RestorePointSelector,
         scratch_max: Option<u64>,
     ) -> Result<Self, Failure> {
+        use RestorePointSelector::{AtOrBefore, Newest, Number};
         let mut scratch = ScratchSpace::new(store, scratch_max)?;
         let (mut chosen, mut too_late, mut restore_times) = (None, None, Vec::new());
         let (mut metadata, mut newer) = (None, None);
-        // The number of the last restore point that was not taken while a restore was running.
+        // The number of the last complete restore point: one not taken while the cluster was itself being restored.
         let mut whole = None;
         let (chain, bytes_read) = read_backup_files(store, |part| {
             if let Some(json) = part.settings {
@@ -183,7 +187,7 @@ impl VerifiedBackup {
             }
             scratch.push(&part)?;
             let Some(point) = part.restore_point else { return Ok(true) };
-            if matches!(choice, RestorePointSelector::At(time) if time < point.time) {
+            if matches!(choice, AtOrBefore(time) if time < point.time) {
                 too_late = Some(point.time);
                 return Ok(false);
             }
@@ -193,15 +197,13 @@ impl VerifiedBackup {
             }
             metadata = newer.take().or(metadata.take());
             restore_times.push(point.time);
-            Ok(choice != RestorePointSelector::Number(chosen.insert(point).number))
+            Ok(choice != Number(chosen.insert(point).number))
         })?;
         let problem = match (chosen, choice, too_late) {
-            (Some(point), RestorePointSelector::Number(number), _) if point.number != number => {
+            (Some(point), Number(number), _) if point.number != number => {
                 format!("has no cut {number}; its last is {}", describe(&point))
             }
-            (Some(point), RestorePointSelector::Newest | RestorePointSelector::At(_), _)
-                if whole != Some(point.number) =>
-            {
+            (Some(point), Newest | AtOrBefore(_), _) if whole != Some(point.number) => {
                 let earlier =
                     whole.map_or("an earlier backup".to_owned(), |it| format!("--cut {it}"));
                 format!(
@@ -213,13 +215,14 @@ impl VerifiedBackup {
             (Some(point), ..) => {
                 let partial = (whole != Some(point.number))
                     .then(|| format!("{} {MID_RESTORE_WARNING}", describe(&point)));
-                let warning = partial.or_else(|| uncovered_time_warning(choice, &point, too_late));
+                let warning =
+                    partial.or_else(|| time_not_in_backup_warning(choice, &point, too_late));
                 if let Some(warning) = &warning {
                     log(&format!("warning: {warning}"));
                 }
-                scratch.finish()?;
+                scratch.batch_slots_if_over_limit()?;
                 return Ok(Self {
-                    identity: chain.identity(),
+                    identity: chain.backup_ids(),
                     restore_point: point,
                     restore_times,
                     bytes_read,
@@ -261,16 +264,16 @@ impl VerifiedBackup {
 }
 
 /// Returns a warning if the backup does not cover the requested time. `next` is the next restore point's time.
-fn uncovered_time_warning(
+fn time_not_in_backup_warning(
     choice: RestorePointSelector,
     point: &RestorePoint,
     next: Option<WallTime>,
 ) -> Option<String> {
-    let RestorePointSelector::At(requested) = choice else { return None };
+    let RestorePointSelector::AtOrBefore(requested) = choice else { return None };
     let behind = Duration::from_micros(requested.0 - point.time.0);
     let place = match next {
         None if !behind.is_zero() => "after the last cut of the backup".to_owned(),
-        Some(next) if behind > POINT_AGE_WARN_THRESHOLD => {
+        Some(next) if behind > RESTORE_POINT_GAP_TO_WARN => {
             format!("in a gap of the backup, until {}", format_time(next))
         }
         _ => return None,

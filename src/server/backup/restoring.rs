@@ -28,8 +28,8 @@ use super::reading::{RestorePointSelector, VerifiedBackup};
 use super::summary::{Summary, describe};
 use super::{arguments, selection, spreading, users_and_settings};
 
-/// Appended to the backup ID in the restore-in-progress marker key if the newest scheduled backup was selected.
-/// Rerunning the command then resumes that backup, even if a newer one has appeared.
+/// A running restore stores its backup's ID in a marker key. This suffix means that the backup was chosen as the newest
+/// scheduled one, so a rerun resumes it even if a newer one has appeared since.
 const NEWEST_BACKUP_SUFFIX: &str = " newest";
 
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
@@ -55,7 +55,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         if !replaces {
             target.check_empty_or_resuming(None)?;
         }
-        (version::probe_backup_formats(&mut target.client)?, target.backup_criteria()?)
+        (version::probe_backup_formats(&mut target.client)?, target.backup_selection_filter()?)
     };
     let mut dry_run = DryRun::new(version, wall_time());
     let (mut backup, origin) =
@@ -70,18 +70,18 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
         let (slot, export) = (content.slot(), build_slot_export(content, &point, Some(&id)));
         hashes[slot.position()] = export.content_hash();
         slot_bytes[slot.position()] =
-            dry_run.load(content, &export, point.expiry_offsets.get(slot))?.bytes;
+            dry_run.load(content, &export, point.wall_clock_offsets.get(slot))?.bytes;
         Ok(())
     })?;
-    origin.check_not_empty_if_ambiguous(checked.key_count)?;
+    origin.reject_ambiguous_empty(checked.key_count)?;
     let limits = MemorySettings::read(matches, &master, backup.metadata.as_ref())?;
     let unevictable = if limits.evicts_keys() && limits.evicts_only_volatile() {
-        persistent_bytes_by_slot(&mut backup, version)?
+        no_ttl_bytes_by_slot(&mut backup, version)?
     } else {
         Vec::new()
     };
     let capacity = CapacityCheck::from_cluster(&master, &slot_bytes, &unevictable, &limits)?;
-    spreading::spread_slots(&master, &capacity, arguments::timeout_from_args(matches))?;
+    spreading::spread_slots_to_fit(&master, &capacity, arguments::timeout_from_args(matches))?;
     let eviction_warned = capacity.check(&master)?;
     let mut target =
         TargetCluster { eviction_warned, ..TargetCluster::fetch_slot_states(&master)? };
@@ -91,7 +91,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
     let is_marked = target.clear_stale_slots(&hashes, &point, &id)?;
     let mut is_intact = true;
     let totals = backup.for_each_slot("restoring", |content| {
-        // Check the restore-in-progress key now: loading its slot rewrites it, which would hide a client's `FLUSHALL`.
+        // A missing restore marker key reveals a client's `FLUSHALL`. Check now, before loading this slot rewrites it.
         if is_marked && content.slot() == Slot::of_key(MARKER) {
             is_intact = target.has_restore_marker(&id)?;
         }
@@ -130,7 +130,7 @@ pub(super) fn restore(matches: &ArgMatches) -> Result<Summary, Failure> {
 }
 
 /// Returns, for each slot, the memory used by keys without a TTL.
-fn persistent_bytes_by_slot(
+fn no_ttl_bytes_by_slot(
     backup: &mut VerifiedBackup,
     version: ClusterVersion,
 ) -> Result<Vec<u64>, Failure> {
@@ -139,7 +139,7 @@ fn persistent_bytes_by_slot(
     backup.for_each_slot("measuring", |content| {
         let (slot, export) = (content.slot(), build_slot_export(content, &point, None));
         bytes[slot.position()] =
-            dry_run.load(content, &export, point.expiry_offsets.get(slot))?.bytes;
+            dry_run.load(content, &export, point.wall_clock_offsets.get(slot))?.bytes;
         Ok(())
     })?;
     Ok(bytes)
@@ -209,7 +209,7 @@ impl TargetCluster {
     }
 
     /// Builds the criteria for selecting a scheduled backup: this cluster's ID and any partly restored backup.
-    fn backup_criteria(&mut self) -> Result<BackupFilter, Failure> {
+    fn backup_selection_filter(&mut self) -> Result<BackupFilter, Failure> {
         let marker = self.client.get(MARKER).map_err(Failure::general)?.value.unwrap_or_default();
         let id = str::from_utf8(&marker).ok().and_then(|it| it.strip_suffix(NEWEST_BACKUP_SUFFIX));
         let resumed_backup = id.and_then(|it| u64::from_str_radix(it, 16).ok());
@@ -242,7 +242,7 @@ impl TargetCluster {
         let (slots, point) = (&self.slot_states, backup.restore_point.clone());
         let has_changed = |slot: Slot| slots[slot.position()].hash != hashes[slot.position()];
         let date_ms = |slot: Slot| {
-            slots[slot.position()].now_ms.saturating_add_signed(point.expiry_offsets.get(slot))
+            slots[slot.position()].now_ms.saturating_add_signed(point.wall_clock_offsets.get(slot))
         };
         let Some(date_ms) = Slot::all().filter(|&it| has_changed(it)).map(date_ms).max() else {
             return Ok(0);
@@ -254,7 +254,7 @@ impl TargetCluster {
             let slot = content.slot();
             if has_changed(slot) {
                 let export = build_slot_export(content, &point, id);
-                let left = dry_run.load(content, &export, point.expiry_offsets.get(slot))?;
+                let left = dry_run.load(content, &export, point.wall_clock_offsets.get(slot))?;
                 lost += left.key_count.saturating_sub(slots[slot.position()].key_count);
             }
             Ok(())
@@ -344,7 +344,7 @@ impl TargetCluster {
         if std::mem::replace(&mut self.slot_states[slot.position()].hash, hash) == hash {
             return Ok(());
         }
-        let commands = dry_run::loadslot_commands(&export, point.expiry_offsets.get(slot));
+        let commands = dry_run::loadslot_commands(&export, point.wall_clock_offsets.get(slot));
         for (number, (call, is_last)) in commands.enumerate() {
             let command = Command::CallSlot { slot, call: &call, reads: false };
             let ticket = self.client.submit(command).map_err(partial_restore_error)?;

@@ -13,7 +13,7 @@ mod messages;
 mod worker;
 
 use serde::de::DeserializeOwned;
-use sunstar_admin::{Archiver, BackupSource, BackupStores};
+use sunstar_admin::{BackupSource, BackupStoreOperations, OpenStoresFn};
 use sunstar_backup::RESTORE_MARKER;
 use sunstar_base::{ClusterId, WallTime};
 
@@ -26,7 +26,7 @@ use super::rate_limit::RateLimit;
 use super::uploads::BackupFileSink;
 
 /// Creates the backend with which a node takes, verifies and deletes scheduled backups.
-pub const BACKEND_FACTORY: Archiver = || Box::new(WorkerClient { child: None });
+pub const BACKEND_FACTORY: OpenStoresFn = || Box::new(WorkerClient { child: None });
 
 /// Accesses backup stores through a child process.
 struct WorkerClient {
@@ -37,7 +37,7 @@ struct WorkerClient {
 /// A new scheduled backup, whose files are sent to the backup worker process to be stored.
 struct WorkerUpload<'a> {
     worker: &'a mut WorkerClient,
-    location: &'a str,
+    backup_location: &'a str,
 }
 
 impl WorkerClient {
@@ -54,7 +54,7 @@ impl WorkerClient {
     }
 }
 
-impl BackupStores for WorkerClient {
+impl BackupStoreOperations for WorkerClient {
     fn is_restoring(&self, source: &BackupSource) -> Result<bool, String> {
         let mut client =
             LinkPool::for_own_cluster(source).connect_client().map_err(|failure| failure.text)?;
@@ -73,7 +73,7 @@ impl BackupStores for WorkerClient {
         let rate_limit = RateLimit::parse(source.backup_rate);
         let options =
             BackupOptions { rate_limit, timeout: STALL_TIMEOUT, metadata, reporter: None };
-        let sink = WorkerUpload { worker: self, location };
+        let sink = WorkerUpload { worker: self, backup_location: location };
         let (point, bytes) = back_up_to_sink(links, sink, options).map_err(|it| it.text)?;
         Ok((point.time, bytes))
     }
@@ -93,10 +93,10 @@ impl BackupStores for WorkerClient {
 
 impl BackupFileSink for WorkerUpload<'_> {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
-        self.worker.call(StoreOperation::Write { number, packs }, self.location, &part)
+        self.worker.call(StoreOperation::Write { number, packs }, self.backup_location, &part)
     }
 
     fn sync(&mut self) -> Result<u64, String> {
-        self.worker.call(StoreOperation::Sync, self.location, &[])
+        self.worker.call(StoreOperation::Sync, self.backup_location, &[])
     }
 }

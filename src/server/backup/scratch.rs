@@ -8,10 +8,10 @@ use sunstar_base::SlotSet;
 use sunstar_cli::failure::Failure;
 use sunstar_kv::SlotContent;
 
-use super::batches::{SlotBatch, SlotFileIndex, total_file_reads};
+use super::batches::{SlotBatch, SlotFileIndex, count_files_to_read};
 use super::downloads::download_files;
 use super::progress::{ProgressPrinter, format_size, log};
-use super::spool::{Spool, interleaved_buckets};
+use super::spool::{SpoolFile, interleaved_bucket_order};
 use super::store::Store;
 
 type SlotVisitor<'a> = &'a mut dyn FnMut(&SlotContent) -> Result<(), Failure>;
@@ -19,35 +19,35 @@ type SlotVisitor<'a> = &'a mut dyn FnMut(&SlotContent) -> Result<(), Failure>;
 /// Temporary storage from which a backup's slots are rebuilt as of a restore point.
 pub(super) struct ScratchSpace {
     store: Store,
-    spool: Spool,
+    spool: SpoolFile,
     bytes_max: u64,
     /// Whether the user set `bytes_max`. The default limit may be exceeded by a single large slot.
     is_limit_explicit: bool,
     /// The temporary disk space that all chunks so far would need. No more are stored once it exceeds `bytes_max`.
     needed_bytes: u64,
-    files_by_slot: SlotFileIndex,
+    backup_files_by_slot: SlotFileIndex,
     /// The checksum of each backup file read so far, used to detect a file that changes after verification.
     file_checksums: Vec<u32>,
     /// The number of backup files up to and including the selected restore point.
     restore_point_file_count: usize,
     /// The batches in which slots are reread from the store. Empty if all slots fit in the temporary file.
-    batches: Vec<SlotBatch>,
+    slot_batches_to_reread: Vec<SlotBatch>,
 }
 
 impl ScratchSpace {
     /// Creates empty scratch storage. `bytes_max` defaults to half of the free disk space.
     pub(super) fn new(store: &Store, bytes_max: Option<u64>) -> Result<Self, Failure> {
-        let spool = Spool::new()?;
+        let spool = SpoolFile::new()?;
         Ok(Self {
             store: store.clone(),
             bytes_max: bytes_max.or_else(|| Some(spool.free_bytes()? / 2)).unwrap_or(u64::MAX),
             is_limit_explicit: bytes_max.is_some(),
             spool,
             needed_bytes: 0,
-            files_by_slot: SlotFileIndex::new(),
+            backup_files_by_slot: SlotFileIndex::new(),
             file_checksums: Vec::new(),
             restore_point_file_count: 0,
-            batches: Vec::new(),
+            slot_batches_to_reread: Vec::new(),
         })
     }
 
@@ -55,8 +55,8 @@ impl ScratchSpace {
     pub(super) fn push(&mut self, part: &BackupFile<'_>) -> Result<(), Failure> {
         let file_number = self.file_checksums.len() as u64;
         for &(slot, piece) in &part.chunks {
-            self.files_by_slot.add(slot, file_number, Spool::stored_size(piece));
-            self.needed_bytes += Spool::stored_size(piece);
+            self.backup_files_by_slot.add(slot, file_number, SpoolFile::stored_size(piece));
+            self.needed_bytes += SpoolFile::stored_size(piece);
             if self.is_within_limit() {
                 self.spool.push(slot, piece)?;
             } else {
@@ -74,41 +74,41 @@ impl ScratchSpace {
     }
 
     /// Splits the slots into batches if they exceed the temporary disk limit. Call it after adding the last backup file.
-    pub(super) fn finish(&mut self) -> Result<(), Failure> {
+    pub(super) fn batch_slots_if_over_limit(&mut self) -> Result<(), Failure> {
         if self.is_within_limit() {
             return Ok(());
         }
-        let largest = self.files_by_slot.slot_bytes_max();
+        let largest = self.backup_files_by_slot.largest_slot_bytes();
         if self.is_limit_explicit && largest > self.bytes_max {
             return Err(Failure::general(format!(
                 "the largest slot of {} takes {largest} bytes; raise --max-scratch to at least that",
                 self.store
             )));
         }
-        self.batches = self.files_by_slot.plan_batches(self.bytes_max);
+        self.slot_batches_to_reread = self.backup_files_by_slot.plan_batches(self.bytes_max);
         log(&format!(
             "the backup unpacks to {}, over the {} of --max-scratch: each pass takes {} batches, with {} reads of its {} parts",
             format_size(self.needed_bytes),
             format_size(self.bytes_max),
-            self.batches.len(),
-            total_file_reads(&self.batches),
+            self.slot_batches_to_reread.len(),
+            count_files_to_read(&self.slot_batches_to_reread),
             self.file_checksums.len()
         ));
         Ok(())
     }
 
     /// Returns the temporary file that holds all slots. Panics if the backup exceeded the temporary disk space limit.
-    pub(super) fn into_spool(self) -> Spool {
+    pub(super) fn into_spool(self) -> SpoolFile {
         assert!(self.is_within_limit(), "{} bytes exceed {}", self.needed_bytes, self.bytes_max);
         self.spool
     }
 
-    /// Rebuilds each slot once and passes it to `visit`, in an order that fills all groups evenly.
+    /// Rebuilds each slot from the backup and passes it to `visit`, interleaved so that a restore fills groups evenly.
     pub(super) fn for_each_slot(&mut self, visit: SlotVisitor<'_>) -> Result<(), Failure> {
         if self.is_within_limit() {
             return self.rebuild_slots(&SlotSet::full(), visit);
         }
-        for batch in 0..self.batches.len() {
+        for batch in 0..self.slot_batches_to_reread.len() {
             let slots = self.load_batch(batch)?;
             self.rebuild_slots(&slots, visit)?;
         }
@@ -120,14 +120,14 @@ impl ScratchSpace {
     }
 
     fn rebuild_slots(&mut self, slots: &SlotSet, visit: SlotVisitor<'_>) -> Result<(), Failure> {
-        interleaved_buckets().try_for_each(|bucket| {
+        interleaved_bucket_order().try_for_each(|bucket| {
             self.spool.rebuild_bucket(bucket, slots)?.try_for_each(|it| visit(&it?))
         })
     }
 
     /// Refills the temporary file with the data of slot batch number `position`. Returns the batch's slots.
     fn load_batch(&mut self, position: usize) -> Result<SlotSet, Failure> {
-        let (batch, mut ticker) = (&self.batches[position], ProgressPrinter::new());
+        let (batch, mut ticker) = (&self.slot_batches_to_reread[position], ProgressPrinter::new());
         let slots: SlotSet = batch.slots.iter().copied().collect();
         self.spool.clear();
         let numbers =
@@ -142,11 +142,12 @@ impl ScratchSpace {
             let checksum = self.file_checksums[usize::try_from(number).expect("below a length")];
             for (slot, piece) in BackupFile::reread_chunks(&bytes, checksum).map_err(changed)? {
                 if slots.contains(slot) {
-                    self.spool.push_committed_chunk(slot, piece)?;
+                    self.spool.push_pre_restore_point_chunk(slot, piece)?;
                 }
             }
+            let count = self.slot_batches_to_reread.len();
             ticker.print_if_due(|| {
-                format!("reading: batch {} of {}, part {number}", position + 1, self.batches.len())
+                format!("reading: batch {} of {count}, part {number}", position + 1)
             });
         }
         Ok(slots)

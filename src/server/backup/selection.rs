@@ -20,7 +20,7 @@ pub(super) struct SelectedBackup {
     warning: Option<String>,
 }
 
-/// Selects and reads a backup. Skips damaged backups, but fails on store errors, lest an outage select older data.
+/// Selects and reads a backup, skipping damaged ones. Store errors are fatal, or an outage could select older data.
 pub(super) fn select_backup(
     matches: &ArgMatches,
     store: &Store,
@@ -30,7 +30,7 @@ pub(super) fn select_backup(
     let (choice, listing) = (arguments::restore_point_choice(matches), store.list()?);
     let runs = BackupName::newest_first(&listing.backups);
     let (root, source) = (store.root(), arguments::source_cluster(matches));
-    if listing.expected_files > 0 || runs.is_empty() {
+    if listing.expected_file_count > 0 || runs.is_empty() {
         if let Some(newest) = runs.first() {
             log(&format!(
                 "warning: {store} is itself a backup, which is used; for the schedule's newest, name {}",
@@ -44,7 +44,7 @@ pub(super) fn select_backup(
     }
     let latest = match choice {
         RestorePointSelector::Newest => None,
-        RestorePointSelector::At(time) => Some(time),
+        RestorePointSelector::AtOrBefore(time) => Some(time),
         RestorePointSelector::Number(_) => {
             return Err(Failure::usage(format!(
                 "{store} holds a schedule's backups, of one cut each; name one of them, or choose with --at"
@@ -54,11 +54,12 @@ pub(super) fn select_backup(
     let has_begun = |name: &&BackupName| {
         latest.is_none_or(|it| name.time <= BackupName::format_time(&format_time(it)))
     };
-    let runs = reading::read_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
+    let runs =
+        reading::read_backup_ids(store, &runs.into_iter().filter(has_begun).collect::<Vec<_>>())?;
     let resumed_backup = query.resumed_backup.filter(|_| latest.is_none());
     let query = BackupFilter { source, resumed_backup, ..query };
     let BackupCandidates { backups: runs, cluster, warning } =
-        query.candidates(&runs).map_err(Failure::general)?;
+        query.restorable_backups(&runs).map_err(Failure::general)?;
     if let Some(warning) = &warning {
         log(&format!("warning: {warning}"));
     }
@@ -95,9 +96,9 @@ impl SelectedBackup {
         self.skipped_backups.is_some()
     }
 
-    /// Rejects an empty backup if the operator may have meant another one. A rebuilt cluster's schedule takes an empty
-    /// backup before the old cluster's data has been restored.
-    pub(super) fn check_not_empty_if_ambiguous(&self, keys: usize) -> Result<(), Failure> {
+    /// Rejects a backup without keys if the operator may have meant another one. After a cluster is rebuilt, the newest
+    /// scheduled backup may be of the new, still empty cluster instead of the old one.
+    pub(super) fn reject_ambiguous_empty(&self, keys: usize) -> Result<(), Failure> {
         match &self.warning {
             Some(warning) if keys == 0 => Err(Failure::general(format!(
                 "{warning}. That backup has no keys: name a backup, or a cluster with --from-cluster"

@@ -41,7 +41,7 @@ impl FailedAttempt {
             )));
         }
         ticker.print_if_due(|| format!("retrying: {cause}"));
-        links.rotate_map_source();
+        links.switch_shard_map_node();
         let elapsed = self.started_at.max(self.last_data_at).elapsed();
         sleep_until(now() + backoff(self.last_data_at.elapsed(), RETRY_DELAY_MIN.max(4 * elapsed)));
         Ok(())

@@ -10,7 +10,9 @@ use std::os::unix::fs::FileExt;
 
 use sunstar_base::{Index, SLOT_COUNT, Slot, SlotSet};
 use sunstar_cli::failure::Failure;
-use sunstar_kv::{CommitDecisions, SlotContent, SlotExport, StreamedSlot, backup_base_hash};
+use sunstar_kv::{
+    CommitDecisions, SlotContent, SlotExport, StreamingSlotExport, incremental_base_hash,
+};
 
 const BUCKET_COUNT: usize = 256;
 pub(super) const SLOTS_PER_BUCKET: usize = SLOT_COUNT as usize / BUCKET_COUNT;
@@ -24,11 +26,11 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// The size of each chunk's header: the chunk's length and its slot's index in the bucket.
 const CHUNK_HEADER_BYTES: usize = 5;
 
-pub(super) struct Spool {
+pub(super) struct SpoolFile {
     /// An anonymous temporary file, which is deleted when the process exits.
     file: File,
     length: u64,
-    buckets: Vec<SlotBucket>,
+    slot_buckets: Vec<SlotBucket>,
     /// The decisions on cross-group transactions found in all chunks, even those after the last restore point.
     txn_outcomes: CommitDecisions,
     restore_point_txn_outcomes: CommitDecisions,
@@ -39,8 +41,8 @@ struct SlotBucket {
     extents: Vec<Extent>,
     buffer: Vec<u8>,
     chunk_count: usize,
-    /// How many of this bucket's chunks of slot data lead up to the last complete restore point.
-    committed_chunks: usize,
+    /// How many of this bucket's data chunks belong to the backup up to its last complete restore point.
+    restore_point_chunk_count: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -57,12 +59,12 @@ struct SlotChunks {
     has_incremental_changes: bool,
 }
 
-impl Spool {
+impl SpoolFile {
     pub(super) fn new() -> Result<Self, Failure> {
-        let (file, buckets) =
+        let (file, slot_buckets) =
             (with_tmpdir_hint(tempfile::tempfile())?, vec![SlotBucket::default(); BUCKET_COUNT]);
         let (txn_outcomes, restore_point_txn_outcomes) = Default::default();
-        Ok(Self { file, length: 0, buckets, txn_outcomes, restore_point_txn_outcomes })
+        Ok(Self { file, length: 0, slot_buckets, txn_outcomes, restore_point_txn_outcomes })
     }
 
     /// Returns the number of bytes that `piece` occupies in the file.
@@ -77,33 +79,37 @@ impl Spool {
     }
 
     pub(super) fn push(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.txn_outcomes.scan_chunk(piece);
+        self.txn_outcomes.collect_from_backup_chunk(piece);
         self.buffer_chunk(slot, piece)
     }
 
-    /// Records only a chunk's transaction outcomes, which may affect any slot, and discards its data.
+    /// Extracts the commit decisions from a backup chunk, since other slots may need them, without storing its keys.
     pub(super) fn record_txn_outcomes(&mut self, piece: &[u8]) {
-        self.txn_outcomes.scan_chunk(piece);
+        self.txn_outcomes.collect_from_backup_chunk(piece);
     }
 
     /// Discards all slot data, so that the temporary file can be reused, but keeps the recorded transaction outcomes.
     pub(super) fn clear(&mut self) {
-        self.buckets.fill(SlotBucket::default());
+        self.slot_buckets.fill(SlotBucket::default());
         self.length = 0;
     }
 
     /// Adds a chunk of slot data that precedes the last restore point. Used to refill the temporary file after `clear`.
-    pub(super) fn push_committed_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
-        self.buckets[slot.position() / SLOTS_PER_BUCKET].committed_chunks += 1;
+    pub(super) fn push_pre_restore_point_chunk(
+        &mut self,
+        slot: Slot,
+        piece: &[u8],
+    ) -> Result<(), Failure> {
+        self.slot_buckets[slot.position() / SLOTS_PER_BUCKET].restore_point_chunk_count += 1;
         self.buffer_chunk(slot, piece)
     }
 
     fn buffer_chunk(&mut self, slot: Slot, piece: &[u8]) -> Result<(), Failure> {
         let (bucket, size) = (slot.position() / SLOTS_PER_BUCKET, CHUNK_HEADER_BYTES + piece.len());
-        if self.buckets[bucket].buffer.len() + size > BUFFER_BYTES {
+        if self.slot_buckets[bucket].buffer.len() + size > BUFFER_BYTES {
             self.flush(bucket)?;
         }
-        let SlotBucket { buffer, chunk_count, .. } = &mut self.buckets[bucket];
+        let SlotBucket { buffer, chunk_count, .. } = &mut self.slot_buckets[bucket];
         *chunk_count += 1;
         buffer.reserve_exact(size.max(BUFFER_BYTES) - buffer.len());
         buffer.extend(u32::try_from(piece.len()).expect("it fits a part").to_le_bytes());
@@ -116,7 +122,9 @@ impl Spool {
     /// Marks the chunks pushed so far as a complete restore point.
     pub(super) fn mark_restore_point(&mut self) {
         self.restore_point_txn_outcomes.clone_from(&self.txn_outcomes);
-        self.buckets.iter_mut().for_each(|bucket| bucket.committed_chunks = bucket.chunk_count);
+        self.slot_buckets
+            .iter_mut()
+            .for_each(|bucket| bucket.restore_point_chunk_count = bucket.chunk_count);
     }
 
     /// Rebuilds the `slots` in `bucket` as of the last restore point, checking each against the source's hashes.
@@ -129,17 +137,17 @@ impl Spool {
         Ok(histories.map(|(slot, history)| self.rebuild_slot(slot, &history)))
     }
 
-    /// Calls `visit` on every slot as of the last restore point, in order, streaming its keys. A slot is rebuilt in
-    /// memory only if it changed after being copied or has a transaction to complete.
+    /// Calls `visit` for each slot in order, streaming its keys as of the backup's last restore point. A slot is loaded
+    /// into memory only if incremental changes or an unfinished transaction must be applied to it.
     pub(super) fn stream_slots(
         &mut self,
-        mut visit: impl FnMut(Slot, &StreamedSlot<'_>) -> Result<(), Failure>,
+        mut visit: impl FnMut(Slot, &StreamingSlotExport<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for bucket in 0..BUCKET_COUNT {
             for (slot, history) in self.locate_slot_chunks(bucket)? {
                 if !history.has_incremental_changes {
                     let piece = |number| self.read_chunk(&history.chunk_spans, number);
-                    let round = with_tmpdir_hint(StreamedSlot::read(slot, &piece))?;
+                    let round = with_tmpdir_hint(StreamingSlotExport::read(slot, &piece))?;
                     if !self.restore_point_txn_outcomes.affects_slot(round.records()) {
                         visit(slot, &round)?;
                         continue;
@@ -148,7 +156,7 @@ impl Spool {
                 let length = self.length;
                 let pieces = self.compact_slot(slot, &history)?;
                 let piece = |number| self.read_chunk(&pieces, number);
-                visit(slot, &with_tmpdir_hint(StreamedSlot::read(slot, &piece))?)?;
+                visit(slot, &with_tmpdir_hint(StreamingSlotExport::read(slot, &piece))?)?;
                 self.length = length;
             }
         }
@@ -158,8 +166,9 @@ impl Spool {
     /// Rebuilds a slot as of the last restore point, and appends it to the file as one full copy.
     fn compact_slot(&mut self, slot: Slot, history: &SlotChunks) -> Result<Vec<Extent>, Failure> {
         let content = self.rebuild_slot(slot, history)?;
-        let mut round = SlotExport::for_backup(slot, Some(content.table())).all_chunks(Index::ZERO);
-        std::iter::from_fn(|| round.next_piece(CHUNK_BYTES)).map(|it| self.append(&it)).collect()
+        let mut round =
+            SlotExport::for_backup(slot, Some(content.key_table())).all_chunks(Index::ZERO);
+        std::iter::from_fn(|| round.next_chunk(CHUNK_BYTES)).map(|it| self.append(&it)).collect()
     }
 
     fn rebuild_slot(&self, slot: Slot, history: &SlotChunks) -> Result<SlotContent, Failure> {
@@ -181,9 +190,9 @@ impl Spool {
         bucket: usize,
     ) -> Result<impl Iterator<Item = (Slot, SlotChunks)> + use<>, Failure> {
         self.flush(bucket)?;
-        let SlotBucket { extents, committed_chunks, .. } = &self.buckets[bucket];
+        let SlotBucket { extents, restore_point_chunk_count, .. } = &self.slot_buckets[bucket];
         let (mut histories, mut left) =
-            (vec![SlotChunks::default(); SLOTS_PER_BUCKET], *committed_chunks);
+            (vec![SlotChunks::default(); SLOTS_PER_BUCKET], *restore_point_chunk_count);
         for &extent in extents {
             let (bytes, mut at) = (with_tmpdir_hint(self.read(extent))?, 0);
             while left > 0
@@ -194,7 +203,7 @@ impl Spool {
                     (at + CHUNK_HEADER_BYTES, u32::from_le_bytes([a, b, c, d]) as usize);
                 (at, left) = (start + length, left - 1);
                 let history = &mut histories[usize::from(position)];
-                match backup_base_hash(&bytes[start..at]) {
+                match incremental_base_hash(&bytes[start..at]) {
                     Some(0) => *history = SlotChunks::default(),
                     Some(_) => history.has_incremental_changes = true,
                     None => {}
@@ -206,10 +215,10 @@ impl Spool {
     }
 
     fn flush(&mut self, bucket: usize) -> Result<(), Failure> {
-        let buffer = std::mem::take(&mut self.buckets[bucket].buffer);
+        let buffer = std::mem::take(&mut self.slot_buckets[bucket].buffer);
         if !buffer.is_empty() {
             let extent = self.append(&buffer)?;
-            self.buckets[bucket].extents.push(extent);
+            self.slot_buckets[bucket].extents.push(extent);
         }
         Ok(())
     }
@@ -233,7 +242,7 @@ impl Spool {
 
 /// Returns the buckets (slot ranges) in an order that fills all groups at the same rate. Otherwise the cluster would
 /// migrate slots from its first groups to those that are still empty.
-pub(super) fn interleaved_buckets() -> impl Iterator<Item = usize> {
+pub(super) fn interleaved_bucket_order() -> impl Iterator<Item = usize> {
     const { assert!(BUCKET_COUNT.is_power_of_two()) };
     (0..BUCKET_COUNT).map(|step| step.reverse_bits() >> (usize::BITS - BUCKET_COUNT.ilog2()))
 }

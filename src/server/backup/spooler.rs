@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use sunstar_backup::{
-    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, RestorePoint,
+    Backup, BackupError, BackupIds, BackupIo, Progress, ReplicaId, Request, Response, RestorePoint,
     Verifier,
 };
 use sunstar_base::{Micros, SLOT_COUNT, WallTime};
@@ -14,12 +14,12 @@ use super::link_pool::LinkPool;
 use super::progress::{ProgressPrinter, now, sleep_until, wall_time};
 use super::rate_limit::RateLimit;
 use super::snapshot_retry::FailedAttempt;
-use super::spool::Spool;
+use super::spool::SpoolFile;
 
 struct SnapshotSpooler {
     link_pool: LinkPool,
     verifier: Verifier,
-    spool: Spool,
+    spool: SpoolFile,
     rate_limit: RateLimit,
     last_progress_at: Instant,
     progress: ProgressPrinter,
@@ -30,9 +30,9 @@ pub(super) fn spool_from_cluster(
     mut link_pool: LinkPool,
     rate_limit: RateLimit,
     timeout: Duration,
-) -> Result<(Spool, RestorePoint), Failure> {
+) -> Result<(SpoolFile, RestorePoint), Failure> {
     let cluster = link_pool.fetch_map().map_err(Failure::unreachable)?.cluster;
-    let (verifier, spool) = (Verifier::default(), Spool::new()?);
+    let (verifier, spool) = (Verifier::default(), SpoolFile::new()?);
     let (last_progress_at, progress) = (now(), ProgressPrinter::new());
     let mut host =
         SnapshotSpooler { link_pool, verifier, spool, rate_limit, last_progress_at, progress };
@@ -53,7 +53,7 @@ impl SnapshotSpooler {
     ) -> Result<RestorePoint, Failure> {
         loop {
             let started_at = now();
-            let error = match backup.add_point(self) {
+            let error = match backup.add_restore_point(self) {
                 Ok(point) => return Ok(point),
                 Err(error) => error,
             };
@@ -72,7 +72,7 @@ impl BackupIo for SnapshotSpooler {
         self.link_pool.fetch_map().map_err(BackupError::Transient)
     }
 
-    fn exchange(&mut self, requests: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+    fn exchange(&mut self, requests: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>> {
         self.link_pool.request_all(requests)
     }
 
@@ -80,8 +80,8 @@ impl BackupIo for SnapshotSpooler {
         self.rate_limit.bytes_per_fetch_max()
     }
 
-    fn repeat(&mut self, requests: &[(Replica, Request)], limit: Micros) {
-        self.link_pool.keep_resending(requests, limit);
+    fn repeat(&mut self, requests: &[(ReplicaId, Request)], limit: Micros) {
+        self.link_pool.resend_in_background(requests, limit);
     }
 
     fn store(&mut self, _: u64, bytes: Vec<u8>) -> Result<(), BackupError> {

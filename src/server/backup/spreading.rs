@@ -22,13 +22,13 @@ const SPREAD_SLOTS_THRESHOLD: u64 = FULL_UTILIZATION / 4 * 3;
 
 /// The node memory utilization above which a restore assigns slots to groups by their size. It is high, because doing
 /// so ends automatic balancing.
-const PLACE_BY_SIZE_THRESHOLD: u64 = FULL_UTILIZATION / 100 * 97;
+const ASSIGN_BY_SIZE_UTILIZATION: u64 = FULL_UTILIZATION / 100 * 97;
 
 /// The minimum drop in the fullest node's memory utilization that justifies moving slots if the backup already fits.
-const UTILIZATION_GAIN_MIN: u64 = FULL_UTILIZATION / 20;
+const UTILIZATION_DROP_MIN: u64 = FULL_UTILIZATION / 20;
 
 /// Migrates slots, without changing keys, if that makes the backup fit. `timeout` limits the time without progress.
-pub(super) fn spread_slots(
+pub(super) fn spread_slots_to_fit(
     master: &MasterClient,
     capacity: &CapacityCheck<'_>,
     timeout: Duration,
@@ -46,16 +46,17 @@ pub(super) fn spread_slots(
     }
     if is_automatic && rebalance(&view, capacity, SPREAD_SLOTS_THRESHOLD).is_some() {
         log("spreading the slots over all groups, to make room for the backup");
-        view = change_placement(master, [PlacementOperation::Spread {}], timeout)?;
+        view = change_map_and_wait(master, [PlacementOperation::Spread {}], timeout)?;
     } else if let Some(groups) = groups_to_add(&view, capacity) {
         log(&format!("adding {groups} groups, to use the memory of all nodes"));
-        view = change_placement(master, [PlacementOperation::Join { groups, lanes: 1 }], timeout)?;
+        view =
+            change_map_and_wait(master, [PlacementOperation::Join { groups, lanes: 1 }], timeout)?;
     }
-    if let Some(owners) = rebalance(&view, capacity, PLACE_BY_SIZE_THRESHOLD) {
+    if let Some(owners) = rebalance(&view, capacity, ASSIGN_BY_SIZE_UTILIZATION) {
         log("placing the slots by their sizes in the backup");
         let owners = owners.into_iter().filter(|it| !it.slots.is_empty());
         let moves = owners.map(|it| PlacementOperation::Move { slots: it.slots, to: it.group });
-        change_placement(master, moves, timeout)?;
+        change_map_and_wait(master, moves, timeout)?;
     }
     Ok(())
 }
@@ -72,12 +73,12 @@ fn rebalance(
     let before = Some(peak(&present)).filter(|&it| it > share_max)?;
     let balanced = balance_slots(&present, capacity.slot_bytes, &capacities)?;
     let improves =
-        peak(&balanced).saturating_add(UTILIZATION_GAIN_MIN) <= before || !capacity.fits(&present);
+        peak(&balanced).saturating_add(UTILIZATION_DROP_MIN) <= before || !capacity.fits(&present);
     (improves && capacity.fits(&balanced)).then_some(balanced)
 }
 
-/// Returns how many groups to add so that all nodes hold equally many replicas, if the backup can fit only that way.
-/// Nodes that joined while the slots were kept in few groups hold no replicas.
+/// Returns how many groups to add to give all nodes equally many replicas, if the backup does not fit otherwise. This
+/// puts to use nodes that have no replica, because they joined while a few groups held all slots.
 fn groups_to_add(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u32> {
     let (present, capacities) = (current_slot_owners(view), capacity.node_capacities());
     if capacity.fits(&present) || rebalance(view, capacity, FULL_UTILIZATION).is_some() {
@@ -96,7 +97,7 @@ fn groups_to_add(view: &PlacementView, capacity: &CapacityCheck<'_>) -> Option<u
 
 /// Applies shard map changes and waits for the migrations to finish. A rejected change skips the rest but is not an
 /// error, because the backup may still fit.
-fn change_placement(
+fn change_map_and_wait(
     master: &MasterClient,
     operations: impl IntoIterator<Item = PlacementOperation>,
     timeout: Duration,

@@ -27,9 +27,9 @@ type StoreAndPrefix = (Box<dyn ObjectStore>, Path);
 #[derive(Default)]
 pub(super) struct LocationListing {
     /// The highest backup file number plus one, or 0 if there is no backup.
-    pub(super) expected_files: u64,
-    /// The number of backup files found. If it is less than `expected_files`, some are missing.
-    pub(super) found_files: u64,
+    pub(super) expected_file_count: u64,
+    /// The number of backup files found. If it is less than `expected_file_count`, some are missing.
+    pub(super) found_file_count: u64,
     pub(super) total_bytes: u64,
     /// The scheduled backups stored below this location.
     pub(super) backups: Vec<BackupName>,
@@ -37,8 +37,8 @@ pub(super) struct LocationListing {
 
 impl LocationListing {
     fn add_file(&mut self, number: u64, bytes: u64) {
-        self.expected_files = self.expected_files.max(number.saturating_add(1));
-        self.found_files += 1;
+        self.expected_file_count = self.expected_file_count.max(number.saturating_add(1));
+        self.found_file_count += 1;
         self.total_bytes = self.total_bytes.saturating_add(bytes);
     }
 }
@@ -101,7 +101,7 @@ impl Store {
     }
 
     fn delete_objects(&self) -> Result<(), Failure> {
-        for number in (0..self.list()?.expected_files).rev() {
+        for number in (0..self.list()?.expected_file_count).rev() {
             let action = format!("delete {}", self.full_path(number));
             let deleted = self.request(&action.clone(), move |store| {
                 match store.runtime.block_on(store.backend.delete(&store.path(number))) {
@@ -362,7 +362,7 @@ fn open_object_store(location: &str) -> Result<StoreAndPrefix, Box<dyn Error>> {
         _ => return Err("unknown kind of location; use a directory, s3://, gs:// or az://".into()),
     };
     // Ignore the error, which only means that the process already has a default TLS crypto provider.
-    let _ = Arc::unwrap_or_clone(sunstar_tls::provider()).install_default();
+    let _ = Arc::unwrap_or_clone(sunstar_tls::crypto_provider()).install_default();
     Ok(object_store::parse_url_opts(&url, env_vars::read_env_vars(prefix)?)?)
 }
 
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn part_with_unreadable_size_is_not_treated_as_missing() {
+    fn backup_file_with_unreadable_size_is_not_treated_as_missing() {
         // The first symlink points to itself, and the second one dangles.
         for target in [file_name(1), "nowhere".to_owned()] {
             let directory = tempfile::tempdir().unwrap();
@@ -411,7 +411,7 @@ mod tests {
         // Deleting 35 files from this slow store exceeds one request's three-second minimum timeout, but must succeed.
         (0..35).for_each(|number| store.put(number, b"part".into()).unwrap());
         store.delete_objects().unwrap();
-        assert_eq!(store.list().unwrap().expected_files, 0);
+        assert_eq!(store.list().unwrap().expected_file_count, 0);
     }
 
     #[test]

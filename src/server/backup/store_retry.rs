@@ -54,12 +54,12 @@ impl StoreError {
 pub(super) struct RetryPolicy {
     timeout: Duration,
     /// Set by a termination signal, to abort retries.
-    pub(super) is_stopped: Arc<AtomicBool>,
+    pub(super) is_stop_requested: Arc<AtomicBool>,
 }
 
 impl RetryPolicy {
     pub(super) fn with_timeout(timeout: Duration) -> Self {
-        Self { timeout, is_stopped: Arc::default() }
+        Self { timeout, is_stop_requested: Arc::default() }
     }
 
     /// Retries `request` while it fails with transient errors. `action` completes the message "cannot …".
@@ -86,7 +86,7 @@ impl RetryPolicy {
             let left = self.timeout.saturating_sub(started.elapsed());
             let next = now() + backoff(started.elapsed(), RETRY_DELAY_MIN).min(left);
             while now() < next {
-                if self.is_stopped.load(Ordering::Relaxed) {
+                if self.is_stop_requested.load(Ordering::Relaxed) {
                     return Err(error);
                 }
                 sleep_until(now() + SIGNAL_POLL_INTERVAL);
@@ -113,7 +113,7 @@ impl RetryPolicy {
                 done => return Some(done.expect("a request does not panic")),
             }
             let is_over =
-                started.elapsed() >= self.timeout || self.is_stopped.load(Ordering::Relaxed);
+                started.elapsed() >= self.timeout || self.is_stop_requested.load(Ordering::Relaxed);
             if is_over && started.elapsed() >= REQUEST_TIMEOUT_MIN {
                 return None;
             }

@@ -25,7 +25,7 @@ pub(super) trait BackupFileSink {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum UploadOrder {
+pub(super) enum UploadOrdering {
     /// Uploads one file at a time, so that an interrupted backup has no gap and can be continued.
     Sequential,
     /// Uploads several backup files concurrently, which hides the store's latency.
@@ -34,7 +34,7 @@ pub(super) enum UploadOrder {
 
 pub(super) struct Uploads {
     pub(super) store: Store,
-    order: UploadOrder,
+    order: UploadOrdering,
     /// The upload threads, oldest first. Each returns its part's stored size and the time taken.
     in_flight: VecDeque<JoinHandle<Result<(u64, Duration), String>>>,
     /// The current limit on concurrent uploads, at least 1.
@@ -44,7 +44,7 @@ pub(super) struct Uploads {
 }
 
 impl Uploads {
-    pub(super) const fn new(store: Store, order: UploadOrder) -> Self {
+    pub(super) const fn new(store: Store, order: UploadOrdering) -> Self {
         Self { store, order, in_flight: VecDeque::new(), concurrency: 1, last_upload_done: None }
     }
 
@@ -73,8 +73,8 @@ impl BackupFileSink for Uploads {
     fn write(&mut self, number: u64, part: Vec<u8>, packs: bool) -> Result<u64, String> {
         let stored = self.drain_in_flight(self.concurrency - 1)?;
         let ((done, newest), mut store, started) = (mpsc::channel(), self.store.clone(), now());
-        let previous =
-            self.last_upload_done.replace(newest).filter(|_| self.order == UploadOrder::Sequential);
+        let is_sequential = self.order == UploadOrdering::Sequential;
+        let previous = self.last_upload_done.replace(newest).filter(|_| is_sequential);
         store.pending_uploads = if previous.is_some() { 0 } else { self.in_flight.len() as u64 };
         let upload = move || {
             let file = if packs { compress_file(&part) } else { part };
@@ -105,17 +105,20 @@ mod tests {
     use crate::store_retry::RetryPolicy;
 
     /// Uploads 40 backup files to a directory. Returns the bytes reported and the number of files found afterwards.
-    fn upload_test_files(directory: &TempDir, order: UploadOrder) -> (Result<u64, String>, u64) {
+    fn upload_test_files(directory: &TempDir, order: UploadOrdering) -> (Result<u64, String>, u64) {
         let location = directory.path().to_str().unwrap();
         let store = Store::open(location, &RetryPolicy::with_timeout(Duration::MAX));
         let mut uploads = Uploads::new(store.unwrap(), order);
         let early: Result<u64, _> = (0..40).map(|it| uploads.write(it, vec![7; 10], false)).sum();
-        (early.and_then(|it| Ok(it + uploads.sync()?)), uploads.store.list().unwrap().found_files)
+        (
+            early.and_then(|it| Ok(it + uploads.sync()?)),
+            uploads.store.list().unwrap().found_file_count,
+        )
     }
 
     #[test]
     fn all_parts_are_stored_and_counted_after_a_sync() {
-        for order in [UploadOrder::Sequential, UploadOrder::Concurrent] {
+        for order in [UploadOrdering::Sequential, UploadOrdering::Concurrent] {
             assert_eq!(upload_test_files(&tempfile::tempdir().unwrap(), order), (Ok(400), 40));
         }
     }
@@ -124,7 +127,7 @@ mod tests {
     fn in_strict_order_no_part_follows_one_that_failed() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(sunstar_backup::file_name(20)), "foreign").unwrap();
-        let (result, parts) = upload_test_files(&directory, UploadOrder::Sequential);
+        let (result, parts) = upload_test_files(&directory, UploadOrdering::Sequential);
         assert!(result.unwrap_err().contains("20.backup does not hold what was written"));
         assert_eq!(parts, 21);
     }

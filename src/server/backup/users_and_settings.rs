@@ -46,7 +46,7 @@ pub(super) fn restore_users_and_settings(
     }
     // Restore this command's own user last, because that may invalidate its password.
     let own =
-        connection::security().credentials.as_ref().map_or(&b"default"[..], |it| it.parts().0);
+        connection::auth_and_tls().credentials.as_ref().map_or(&b"default"[..], |it| it.parts().0);
     users.sort_by_key(|(name, _)| name.as_bytes() == own);
     if users.iter().any(|(name, _)| name == "default") {
         log(

@@ -15,7 +15,7 @@ pub(crate) struct CgroupLimits {
     pub(crate) millicpus: Option<u64>,
 }
 
-struct Hierarchy<'a> {
+struct CgroupMount<'a> {
     /// The cgroup v1 controllers. Empty for v2, whose single hierarchy has all controllers.
     controllers: Vec<&'a str>,
     /// The path of the cgroup that appears at the mount point.
@@ -29,7 +29,7 @@ impl CgroupLimits {
         let membership = read("/proc/self/cgroup").unwrap_or_default();
         let mounts = read("/proc/self/mountinfo").unwrap_or_default();
         let mut limits = Self::default();
-        for hierarchy in mounts.lines().filter_map(Hierarchy::parse) {
+        for hierarchy in mounts.lines().filter_map(CgroupMount::parse) {
             let Some(group) = hierarchy.cgroup_path(&membership) else { continue };
             for directory in hierarchy.directories(group) {
                 let text = |file: &str| read(&format!("{directory}/{file}"));
@@ -51,7 +51,7 @@ impl CgroupLimits {
     }
 }
 
-impl<'a> Hierarchy<'a> {
+impl<'a> CgroupMount<'a> {
     /// Parses a mountinfo line if it is a cgroup mount: `36 35 0:31 ROOT POINT OPTIONS … - TYPE SOURCE SUPER`.
     fn parse(line: &'a str) -> Option<Self> {
         let (mount, system) = line.split_once(" - ")?;

@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
+use sunstar_cli::command_with_subcommands;
 use sunstar_cli::failure::Failure;
-use sunstar_cli::parent_command;
 
 use super::Config;
 use super::layers::Layers;
-use super::machine::Machine;
+use super::machine::MachineResources;
 use super::membership::{InitialCluster, Membership};
 use super::sources::{add_environment, add_file, collect_layers, config_flag, setting_flags};
 
 pub(crate) fn command() -> Command {
-    parent_command("config", "Check a configuration file, or show the effective settings")
+    command_with_subcommands("config", "Check a configuration file, or show the effective settings")
         .arg(config_flag())
         .subcommands([
             Command::new("check")
@@ -37,7 +37,7 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
     add_file(&mut layers, &path)?;
     add_environment(&mut Layers::new());
     let path = path.display();
-    let config = Config::from_layers(&layers, &Machine::detect())?;
+    let config = Config::from_layers(&layers, &MachineResources::detect())?;
     let (security, _) = config.load_security().map_err(Failure::usage)?;
     if let Some(tls) = security.tls {
         if let Some(warning) = &tls.warning {
@@ -67,7 +67,7 @@ pub(crate) fn validate(file: Option<PathBuf>, matches: &ArgMatches) -> Result<Ex
 
 pub(crate) fn print_config(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
     let layers = collect_layers(file, matches)?;
-    let config = Config::from_layers(&layers, &Machine::detect())?;
+    let config = Config::from_layers(&layers, &MachineResources::detect())?;
     print!("{}", config.to_toml(&layers));
     Ok(ExitCode::SUCCESS)
 }

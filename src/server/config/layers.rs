@@ -96,8 +96,8 @@ impl Layers {
         Self { values: vec![None; SETTINGS.len()], file_values: vec![None; SETTINGS.len()] }
     }
 
-    /// Adds the group count recorded in the data directory at `path`, because the default depends on the core count,
-    /// which may have changed. It overrides only the default, so call this last.
+    /// Uses the group count stored in the data directory at `path` unless one is configured, so call this last. The
+    /// default would be wrong here: it depends on the number of cores, which may have changed.
     pub(crate) fn add_stored_group_count(&mut self, path: &Path, groups: u32) {
         let found = setting_index("cluster.groups").expect("a setting of the table");
         let origin = SettingOrigin::DataDirectory(path.to_owned());
@@ -154,7 +154,7 @@ impl Layers {
     }
 
     /// Adds a command-line flag. Flags have the highest precedence, so add them after the file and the environment.
-    pub(crate) fn add_flag(&mut self, setting: &'static Setting, text: &str) {
+    pub(crate) fn add_command_line_flag(&mut self, setting: &'static Setting, text: &str) {
         let found = setting_index(setting.name).expect("a setting of the table");
         let origin = SettingOrigin::Flag(setting.flag);
         self.values[found] = Some(RawValue { text: text.to_owned(), origin });
@@ -175,14 +175,15 @@ impl Layers {
     }
 
     /// Returns whether a flag, a variable or the file sets the setting `name`.
-    pub(super) fn is_set(&self, name: &str) -> bool {
+    pub(super) fn is_explicitly_set(&self, name: &str) -> bool {
         !matches!(self.get(name).origin, SettingOrigin::Default | SettingOrigin::DataDirectory(_))
     }
 
     /// Returns the explicitly set settings whose values differ in `newer`.
     pub(crate) fn changed_settings(&self, newer: &Self) -> impl Iterator<Item = &'static Setting> {
         SETTINGS.iter().filter(move |&&Setting { name, .. }| {
-            (self.is_set(name) || newer.is_set(name)) && self.get(name).text != newer.get(name).text
+            (self.is_explicitly_set(name) || newer.is_explicitly_set(name))
+                && self.get(name).text != newer.get(name).text
         })
     }
 
@@ -302,7 +303,7 @@ mod tests {
         let variable = ("SUNSTAR_NODE_ID".to_owned(), "n3".to_owned());
         assert!(layers.add_environment([variable].into_iter()).is_empty());
         assert_eq!(layers.get("node.id").text, "n3");
-        layers.add_flag(&SETTINGS[setting_index("node.id").expect("known")], "n4");
+        layers.add_command_line_flag(&SETTINGS[setting_index("node.id").expect("known")], "n4");
         let given = layers.get("node.id");
         assert_eq!((given.text.as_str(), given.origin), ("n4", SettingOrigin::Flag("node-id")));
         assert_eq!(layers.get("reactor.smp").origin.to_string(), "file x.toml");

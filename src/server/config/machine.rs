@@ -9,7 +9,7 @@ use super::cpu_list;
 
 /// The CPUs and memory available to this process.
 #[derive(Clone, Debug)]
-pub(crate) struct Machine {
+pub(crate) struct MachineResources {
     /// The CPUs the process may run on, ascending.
     pub(crate) cpus: Vec<usize>,
     /// The cgroup CPU quota in whole CPUs (at least 1), if it is less than the number of allowed CPUs.
@@ -18,7 +18,7 @@ pub(crate) struct Machine {
     pub(crate) memory_bytes: u64,
 }
 
-impl Machine {
+impl MachineResources {
     /// Detects the available resources. If detection fails, assumes one CPU or no cgroup limit.
     pub(crate) fn detect() -> Self {
         let system = rustix::system::sysinfo();
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn detection_finds_cpus_and_memory() {
-        let machine = Machine::detect();
+        let machine = MachineResources::detect();
         assert!(!machine.cpus.is_empty() && machine.memory_bytes > 1 << 20, "{machine:?}");
     }
 
@@ -95,7 +95,7 @@ mod tests {
     fn cgroup_limits_reduce_cpus_and_memory() {
         let machine = |millicpus, memory| {
             let limits = CgroupLimits { millicpus: Some(millicpus), memory_bytes: Some(memory) };
-            Machine::with_limits((0..8).collect(), 1 << 34, limits)
+            MachineResources::with_limits((0..8).collect(), 1 << 34, limits)
         };
         for (millicpus, quota) in
             [(500, Some(1)), (1_500, Some(1)), (7_999, Some(7)), (8_000, None), (64_000, None)]

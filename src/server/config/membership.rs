@@ -4,7 +4,7 @@ use super::cluster;
 use super::layers::{ConfigError, Layers};
 use super::settings::Settings;
 use crate::base::NodeId;
-use crate::io::{Founders, InitialLaneCounts, InitialState, NodeConfig, read_identity};
+use crate::io::{FoundingConfigHash, InitialState, NodeConfig, PossibleLaneCounts, read_identity};
 use crate::placement::{DEFAULT_REPLICAS, GROUPS_MAX, NodeInfo, ShardMap};
 
 /// How a node became a member of its cluster.
@@ -20,9 +20,9 @@ pub(crate) struct InitialCluster {
     /// The initial nodes, sorted by ID.
     pub(crate) nodes: Vec<NodeInfo>,
     /// The hash of the cluster's name, its initial nodes and the lane count of `shard_map`.
-    pub(crate) identity_hash: Founders,
+    pub(crate) identity_hash: FoundingConfigHash,
     /// The lane counts (Raft logs per group) with which the cluster may have been created.
-    pub(crate) lane_counts: InitialLaneCounts,
+    pub(crate) lane_counts: PossibleLaneCounts,
     pub(crate) group_count: u32,
     /// Whether the group count was derived from this machine's CPU count instead of being configured.
     pub(crate) groups_from_cpu_count: bool,
@@ -40,7 +40,10 @@ pub(crate) struct JoinConfig {
 
 impl Membership {
     /// Determines the node's membership, and writes the defaults that depend on it into `settings`.
-    pub(super) fn resolve(settings: &mut Settings, layers: &Layers) -> Result<Self, ConfigError> {
+    pub(super) fn from_settings(
+        settings: &mut Settings,
+        layers: &Layers,
+    ) -> Result<Self, ConfigError> {
         let local = NodeInfo {
             id: settings.node.node,
             client_address: settings.node.client_addr.to_string(),
@@ -52,7 +55,7 @@ impl Membership {
             let with_zones = settings.node.auto_placement && !settings.node.zone.is_empty();
             // An explicit `--groups` turns automatic placement off by default, so that all requested groups are used.
             settings.node.auto_placement &=
-                first.groups_from_cpu_count || layers.is_set("cluster.auto_placement");
+                first.groups_from_cpu_count || layers.is_explicitly_set("cluster.auto_placement");
             settings.node.auto_balance = settings.node.auto_placement || with_zones;
             settings.group_count = Some(first.group_count);
             return Ok(Self::Initial(Box::new(first)));
@@ -110,7 +113,7 @@ fn initial_cluster(
     // Without `--initial-nodes`, the address is left out of the cluster ID, so a single node may change its ports.
     let named: Vec<(NodeId, &str)> =
         nodes.iter().map(|it| (it.id, if is_alone { "" } else { &it.peer_address[..] })).collect();
-    let lane_counts = InitialLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
+    let lane_counts = PossibleLaneCounts::new(&settings.cluster_name, &named, settings.lane_count);
     let (count, identity_hash) = resolve_lanes(&lane_counts, nodes.len(), settings)
         .map_err(|cause| layers.value_error("cluster.lanes", &cause))?;
     let group_count = settings.group_count.unwrap_or(cores);
@@ -133,12 +136,13 @@ fn initial_cluster(
     })
 }
 
-/// Returns the initial lanes per group and the matching cluster identity, from the data directory or else from `--lanes`.
+/// Returns how many Raft logs (lanes) each initial group has, and the cluster identity that follows from that. The
+/// count comes from the data directory, or else from `--lanes`.
 fn resolve_lanes(
-    lanes: &InitialLaneCounts,
+    lanes: &PossibleLaneCounts,
     nodes: usize,
     settings: &Settings,
-) -> Result<(u16, Founders), String> {
+) -> Result<(u16, FoundingConfigHash), String> {
     let NodeConfig { data_dir, placement_policy, cluster_version_max, .. } = &settings.node;
     let found = read_identity(data_dir).and_then(|found| lanes.lanes_of(found.cluster));
     let count = lanes.requested_lanes.or(found).unwrap_or(1);
@@ -200,7 +204,7 @@ fn joining_node_info(
                      drop this, and it is told the nodes, or drop --join";
         return Err(layers.value_error("cluster.initial_nodes", cause));
     }
-    if layers.is_set("cluster.groups") {
+    if layers.is_explicitly_set("cluster.groups") {
         let cause = "the cluster that is joined (--join) has its groups already: drop this; \
                      `sunstar ctl join` adds more";
         return Err(layers.value_error("cluster.groups", cause));

@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use sunstar_cli::failure::Failure;
 
 use self::layers::{ConfigError, Layers, toml_text};
-use self::machine::Machine;
+use self::machine::MachineResources;
 use self::membership::{InitialCluster, Membership};
 use self::settings::{SETTINGS, Settings};
 use crate::base::ClusterId;
@@ -63,14 +63,17 @@ impl Config {
     ///
     /// # Errors
     /// The first setting that is invalid by itself, or else the first that conflicts with others.
-    pub(crate) fn from_layers(layers: &Layers, machine: &Machine) -> Result<Self, ConfigError> {
+    pub(crate) fn from_layers(
+        layers: &Layers,
+        machine: &MachineResources,
+    ) -> Result<Self, ConfigError> {
         let mut settings = Settings::default();
         for setting in SETTINGS {
             let read = setting.field.set(&mut settings, &layers.get(setting.name).text);
             read.map_err(|cause| layers.value_error(setting.name, &cause))?;
         }
-        resources::fit_to_machine(&mut settings.node, layers, machine)?;
-        let membership = Membership::resolve(&mut settings, layers)?;
+        resources::fit_config_to_machine(&mut settings.node, layers, machine)?;
+        let membership = Membership::from_settings(&mut settings, layers)?;
         check_heartbeat_interval(&settings.node, layers)?;
         ports::check_addresses(&settings, &membership, layers)?;
         security::check_settings(&settings, layers)?;
@@ -115,7 +118,8 @@ impl Config {
         self.node_config_for(match &self.membership {
             Membership::Initial(first) => {
                 let InitialCluster { identity_hash, group_count, shard_map, .. } = *first.clone();
-                // The `io` crate later rejects another cluster's data directory, and finds the cluster ID for an empty one.
+                // Use the stored cluster ID if it matches these settings. Otherwise a provisional one will do: the `io`
+                // crate later rejects another cluster's data directory, and finds the real ID for an empty one.
                 let fits =
                     |found: &Superblock| identity_hash.initial_group_count(found.cluster).is_some();
                 let (cluster, group_count) = match read_identity(data_dir).filter(fits) {
@@ -166,15 +170,16 @@ impl Config {
             Membership::Initial(first) => Some(first),
             Membership::Joining(_) => None,
         };
-        let bootstrap = first.map(|first| FoundingConfig {
+        let bootstrap_settings = first.map(|first| FoundingConfig {
             founders: first.identity_hash,
             groups: (!first.groups_from_cpu_count).then_some(first.group_count),
             state: self.settings.initial_state,
         });
+        let lane_counts = first.map(|first| first.lane_counts.clone());
         Ok(NodeConfig {
             cluster,
-            bootstrap,
-            initial_lanes: first.map(|first| first.lane_counts.clone()).unwrap_or_default(),
+            bootstrap_settings,
+            initial_lanes: lane_counts.unwrap_or_default(),
             data_dir,
             shard_map,
             initial_groups: group_count,

@@ -63,7 +63,8 @@ fn check_ports_not_swapped(
     layers: &Layers,
 ) -> Result<(), ConfigError> {
     let own = first.nodes.iter().filter(|other| other.id == node.node);
-    let Some(exchanged) = own.chain(&first.nodes).find(|it| has_swapped_ports(it, node)) else {
+    let Some(exchanged) = own.chain(&first.nodes).find(|it| swaps_client_and_peer_ports(it, node))
+    else {
         return Ok(());
     };
     let NodeInfo { id, client_address, peer_address } = exchanged;
@@ -86,7 +87,7 @@ fn ip_covers(one: IpAddr, other: IpAddr) -> bool {
     one == other || one.is_unspecified() && (one.is_ipv6() || other.is_ipv4())
 }
 
-fn has_swapped_ports(node: &NodeInfo, config: &NodeConfig) -> bool {
+fn swaps_client_and_peer_ports(node: &NodeInfo, config: &NodeConfig) -> bool {
     let (client, peer) = (config.client_addr.port(), config.peer_addr.port());
     let port = |address: &str| address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     client != peer

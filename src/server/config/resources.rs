@@ -3,14 +3,14 @@
 use sunstar_cli::byte_size;
 
 use super::layers::{ConfigError, Layers};
-use super::machine::Machine;
+use super::machine::MachineResources;
 use crate::base::limits::CORES_MAX;
 use crate::io::NodeConfig;
 
-pub(super) fn fit_to_machine(
+pub(super) fn fit_config_to_machine(
     node: &mut NodeConfig,
     layers: &Layers,
-    machine: &Machine,
+    machine: &MachineResources,
 ) -> Result<(), ConfigError> {
     if node.cpuset.is_empty() {
         node.cpuset.clone_from(&machine.cpus);
@@ -48,14 +48,15 @@ pub(super) fn fit_to_machine(
 fn resolve_overprovisioned(
     node: &mut NodeConfig,
     layers: &Layers,
-    machine: &Machine,
+    machine: &MachineResources,
 ) -> Result<(), ConfigError> {
     let polling = "reactor.idle_poll_time_us";
-    let is_open =
-        !["reactor.overprovisioned", "reactor.cpuset", polling].iter().any(|it| layers.is_set(it));
+    let is_open = !["reactor.overprovisioned", "reactor.cpuset", polling]
+        .iter()
+        .any(|it| layers.is_explicitly_set(it));
     node.overprovisioned |= is_open && machine.cpu_quota.is_some();
     if node.overprovisioned {
-        if layers.is_set(polling) && node.idle_poll_time_us > 0 {
+        if layers.is_explicitly_set(polling) && node.idle_poll_time_us > 0 {
             let cause = "polling and --overprovisioned exclude each other: drop one";
             return Err(layers.value_error(polling, cause));
         }

@@ -10,7 +10,7 @@ use crate::acl::Digest;
 use crate::client::Access;
 use crate::io::{Security, TlsMode};
 use crate::tls::{CertRequirements, NodeFiles, NodeTls, host_of};
-use sunstar_cli::access::{USER_VARIABLE, access_with_login, read_password};
+use sunstar_cli::access::{USER_VARIABLE, access_from_credentials, read_password};
 
 pub(super) fn check_settings(settings: &Settings, layers: &Layers) -> Result<(), ConfigError> {
     // Reject TLS settings without a certificate, or the operator would wrongly believe that traffic is encrypted.
@@ -43,7 +43,8 @@ pub(super) fn load_security(
     };
     let password = settings.password()?;
     security.auth_policy.initial_password = password.as_deref().map(Digest::new);
-    let mut access = access_with_login(std::env::var(USER_VARIABLE).ok().as_deref(), password);
+    let mut access =
+        access_from_credentials(std::env::var(USER_VARIABLE).ok().as_deref(), password);
     access.tls = security.outbound_tls().cloned();
     Ok((security, access))
 }

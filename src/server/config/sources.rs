@@ -74,7 +74,7 @@ fn setting_flag(setting: &'static Setting) -> Arg {
         help = format!("{help} [default: {}]", setting.default);
     }
     let long_help = format!("{help} [env: {}]", setting.env_variable());
-    let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.placeholder);
+    let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.help_value_name);
     let arg = flag.help(help).long_help(long_help);
     match setting.field.kind() {
         TomlType::Boolean => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
@@ -85,7 +85,7 @@ fn setting_flag(setting: &'static Setting) -> Arg {
 pub(crate) fn add_flags(matches: &ArgMatches, layers: &mut Layers) {
     for setting in SETTINGS {
         if let Some(text) = matches.get_one::<String>(setting.flag) {
-            layers.add_flag(setting, text);
+            layers.add_command_line_flag(setting, text);
         }
     }
 }

@@ -4,14 +4,14 @@ use super::settings::setting_index;
 use super::*;
 use crate::base::NodeId;
 
-fn test_machine() -> Machine {
-    Machine { cpus: vec![0, 1, 4], cpu_quota: None, memory_bytes: 8 << 30 }
+fn test_machine() -> MachineResources {
+    MachineResources { cpus: vec![0, 1, 4], cpu_quota: None, memory_bytes: 8 << 30 }
 }
 
 fn layers_from_flags(flags: &[(&str, &str)]) -> Layers {
     let mut layers = Layers::new();
     for (name, text) in flags {
-        layers.add_flag(&SETTINGS[setting_index(name).expect("known")], text);
+        layers.add_command_line_flag(&SETTINGS[setting_index(name).expect("known")], text);
     }
     layers
 }
@@ -43,7 +43,7 @@ fn default_is_a_single_node_on_all_cpus() {
 
 #[test]
 fn cpu_quota_limits_cores_and_implies_overprovisioned() {
-    let machine = Machine { cpu_quota: Some(2), ..test_machine() };
+    let machine = MachineResources { cpu_quota: Some(2), ..test_machine() };
     let read = |flags: &[(&str, &str)]| {
         Config::from_layers(&layers_from_flags(flags), &machine).expect("valid").settings.node
     };

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use sunstar_cli::{byte_size, seconds, with_default_host};
 
@@ -12,7 +13,10 @@ use super::cluster::{self, parse_address};
 use super::{cpu_list, log_filter};
 use crate::base::limits::{LONG_CALL_MAX, LONG_VALUE_MAX, VALUE_MAX};
 use crate::base::{ClusterVersion, Micros, NodeId};
-use crate::io::{CommandId, IoBackend, Port, ReactorBackend};
+use crate::io::CrossGroupMode::{self, Atomic, Refuse, Split};
+use crate::io::InitialState::{self, Auto, Existing, New};
+use crate::io::TlsMode::{self, Allow, Prefer, Require};
+use crate::io::{IoBackend, LoggedCommandId, Port, ReactorBackend};
 use crate::placement::{NodeInfo, REPLICA_COUNTS, check_zone};
 use crate::wal::SEGMENT_BYTES_MIN;
 
@@ -75,9 +79,9 @@ impl SettingType<Micros> for Millis {
 }
 
 /// A setting whose value is one of several case-insensitive keywords.
-pub(super) struct KeywordSetting<T: 'static>(pub(super) &'static [(&'static str, T)]);
+pub(super) struct EnumSettingType<T: 'static>(pub(super) &'static [(&'static str, T)]);
 
-impl<T: Copy + PartialEq> SettingType<T> for KeywordSetting<T> {
+impl<T: Copy + PartialEq> SettingType<T> for EnumSettingType<T> {
     fn kind(&self) -> TomlType {
         TomlType::Text
     }
@@ -131,20 +135,20 @@ impl<T: Default, P: SettingType<T>> SettingType<T> for OrDefault<P> {
 }
 
 /// A setting type defined by a parse function and a print function.
-pub(super) struct CustomType<T> {
+pub(super) struct CustomSettingType<T> {
     toml_type: TomlType,
     parse: fn(&str) -> Result<T, String>,
     print: fn(&T) -> String,
 }
 
-impl<T> CustomType<T> {
+impl<T> CustomSettingType<T> {
     /// Defines a setting type that is written as a TOML string.
     const fn toml_string(parse: fn(&str) -> Result<T, String>, print: fn(&T) -> String) -> Self {
         Self { toml_type: TomlType::Text, parse, print }
     }
 }
 
-impl<T> SettingType<T> for CustomType<T> {
+impl<T> SettingType<T> for CustomSettingType<T> {
     fn kind(&self) -> TomlType {
         self.toml_type
     }
@@ -158,7 +162,15 @@ impl<T> SettingType<T> for CustomType<T> {
     }
 }
 
-pub(super) const BOOLEAN: CustomType<bool> = CustomType {
+fn parse_id<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    text.parse::<T>().map_err(|error| error.to_string())
+}
+
+fn join_with_commas(items: impl IntoIterator<Item: Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}
+
+pub(super) const BOOLEAN: CustomSettingType<bool> = CustomSettingType {
     toml_type: TomlType::Boolean,
     parse: |text| match text {
         "true" | "1" | "yes" | "on" => Ok(true),
@@ -168,19 +180,19 @@ pub(super) const BOOLEAN: CustomType<bool> = CustomType {
     print: bool::to_string,
 };
 
-pub(super) const TEXT: CustomType<String> =
-    CustomType::toml_string(|text| Ok(text.to_owned()), String::clone);
+pub(super) const PLAIN_TEXT: CustomSettingType<String> =
+    CustomSettingType::toml_string(|text| Ok(text.to_owned()), String::clone);
 
-pub(super) const ZONE: CustomType<String> =
-    CustomType { parse: |text| check_zone(text).map(|()| text.to_owned()), ..TEXT };
+pub(super) const ZONE_NAME: CustomSettingType<String> =
+    CustomSettingType { parse: |text| check_zone(text).map(|()| text.to_owned()), ..PLAIN_TEXT };
 
 /// A zone name, or `any`, which is stored as the empty string.
-pub(super) const ZONE_OR_ANY: CustomType<String> = CustomType::toml_string(
-    |text| if text == "any" { Ok(String::new()) } else { ZONE.parse(text) },
+pub(super) const ZONE_OR_ANY: CustomSettingType<String> = CustomSettingType::toml_string(
+    |text| if text == "any" { Ok(String::new()) } else { ZONE_NAME.parse(text) },
     |zone| if zone.is_empty() { "any" } else { zone }.to_owned(),
 );
 
-pub(super) const REPLICAS: CustomType<u8> = CustomType {
+pub(super) const REPLICA_COUNT: CustomSettingType<u8> = CustomSettingType {
     toml_type: TomlType::Integer,
     parse: |text| {
         let count = text.parse().ok().filter(|count| REPLICA_COUNTS.contains(count));
@@ -190,18 +202,16 @@ pub(super) const REPLICAS: CustomType<u8> = CustomType {
     print: u8::to_string,
 };
 
-pub(super) const SECONDS: CustomType<u32> =
-    CustomType::toml_string(seconds::parse_setting, |&it| seconds::format(it));
+pub(super) const SECONDS: CustomSettingType<u32> =
+    CustomSettingType::toml_string(seconds::parse_setting, |&it| seconds::format(it));
 
-pub(super) const PATH: CustomType<PathBuf> =
-    CustomType::toml_string(|text| Ok(text.into()), |path| path.display().to_string());
+pub(super) const PATH: CustomSettingType<PathBuf> =
+    CustomSettingType::toml_string(|text| Ok(text.into()), |path| path.display().to_string());
 
-pub(super) const NODE_ID: CustomType<NodeId> = CustomType::toml_string(
-    |text| text.parse::<NodeId>().map_err(|error| error.to_string()),
-    NodeId::to_string,
-);
+pub(super) const NODE_ID: CustomSettingType<NodeId> =
+    CustomSettingType::toml_string(parse_id, NodeId::to_string);
 
-pub(super) const LISTEN_ADDRESS: CustomType<SocketAddr> = CustomType {
+pub(super) const LISTEN_ADDRESS: CustomSettingType<SocketAddr> = CustomSettingType {
     toml_type: TomlType::Text,
     parse: |text| {
         let wrong = "write the IP address and port to listen on, such as 0.0.0.0:7400";
@@ -211,12 +221,13 @@ pub(super) const LISTEN_ADDRESS: CustomType<SocketAddr> = CustomType {
     print: SocketAddr::to_string,
 };
 
-pub(super) const LISTEN_ADDRESS_OR_NONE: CustomType<Option<SocketAddr>> = CustomType::toml_string(
-    |text| (text != "none").then(|| LISTEN_ADDRESS.parse(text)).transpose(),
-    |address| address.map_or("none".to_owned(), |address| address.to_string()),
-);
+pub(super) const LISTEN_ADDRESS_OR_NONE: CustomSettingType<Option<SocketAddr>> =
+    CustomSettingType::toml_string(
+        |text| (text != "none").then(|| LISTEN_ADDRESS.parse(text)).transpose(),
+        |address| address.map_or("none".to_owned(), |address| address.to_string()),
+    );
 
-pub(super) const LISTEN_ADDRESSES: CustomType<Vec<SocketAddr>> = CustomType {
+pub(super) const LISTEN_ADDRESSES: CustomSettingType<Vec<SocketAddr>> = CustomSettingType {
     toml_type: TomlType::Text,
     parse: |text| {
         let wrong =
@@ -231,35 +242,37 @@ pub(super) const LISTEN_ADDRESSES: CustomType<Vec<SocketAddr>> = CustomType {
     },
     print: |addresses| match addresses.as_slice() {
         [] => "none".to_owned(),
-        _ => addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(","),
+        _ => join_with_commas(addresses),
     },
 };
 
 /// A comma-separated list of advertised `host:port` addresses.
-pub(super) const ADDRESS_LIST: CustomType<Vec<String>> = CustomType::toml_string(
+pub(super) const ADDRESS_LIST: CustomSettingType<Vec<String>> = CustomSettingType::toml_string(
     |text| text.split(',').map(|part| parse_address(part.trim())).collect(),
     |addresses| addresses.join(","),
 );
 
-pub(super) const ADMIN_ADDRESS: CustomType<String> = CustomType {
+pub(super) const ADMIN_ADDRESS: CustomSettingType<String> = CustomSettingType {
     parse: |text| {
         let remedy = "write the administration address of a node that runs";
         parse_address(text).map_err(|cause| format!("{cause}; {remedy}"))
     },
-    ..TEXT
+    ..PLAIN_TEXT
 };
 
-pub(super) const ADDRESS_PAIR: CustomType<(String, String)> =
-    CustomType::toml_string(cluster::parse_addresses, |(peer, client)| format!("{peer}/{client}"));
+pub(super) const PEER_AND_CLIENT_ADDRESSES: CustomSettingType<(String, String)> =
+    CustomSettingType::toml_string(cluster::parse_addresses, |(peer, client)| {
+        format!("{peer}/{client}")
+    });
 
-pub(super) const NODE_LIST: CustomType<Vec<NodeInfo>> = CustomType {
+pub(super) const NODE_LIST: CustomSettingType<Vec<NodeInfo>> = CustomSettingType {
     toml_type: TomlType::List,
     parse: cluster::parse_initial_nodes,
     print: |nodes| cluster::format_nodes(nodes),
 };
 
 /// A cluster version. The empty string means the newest.
-pub(super) const CLUSTER_VERSION: CustomType<ClusterVersion> = CustomType {
+pub(super) const CLUSTER_VERSION: CustomSettingType<ClusterVersion> = CustomSettingType {
     toml_type: TomlType::Integer,
     parse: |text| {
         let known = IntRange(ClusterVersion::FIRST.0.into(), ClusterVersion::NEWEST.0.into());
@@ -268,22 +281,19 @@ pub(super) const CLUSTER_VERSION: CustomType<ClusterVersion> = CustomType {
     print: ClusterVersion::to_string,
 };
 
-pub(super) const COMMAND_IDS: CustomType<Vec<CommandId>> = CustomType {
+pub(super) const COMMAND_ID_LIST: CustomSettingType<Vec<LoggedCommandId>> = CustomSettingType {
     toml_type: TomlType::List,
-    parse: |text| {
-        let parse = |id: &str| id.trim().parse::<CommandId>().map_err(|error| error.to_string());
-        text.split(',').map(parse).collect()
-    },
-    print: |ids| ids.iter().map(CommandId::to_string).collect::<Vec<_>>().join(","),
+    parse: |text| text.split(',').map(|id| parse_id(id.trim())).collect(),
+    print: |ids| join_with_commas(ids),
 };
 
-pub(super) const CPUS: CustomType<Vec<usize>> =
-    CustomType::toml_string(cpu_list::parse, |cpus| cpu_list::format(cpus));
+pub(super) const CPUS: CustomSettingType<Vec<usize>> =
+    CustomSettingType::toml_string(cpu_list::parse, |cpus| cpu_list::format(cpus));
 
-pub(super) const BYTE_SIZE: CustomType<u64> =
-    CustomType::toml_string(byte_size::parse, |&bytes| byte_size::format(bytes));
+pub(super) const BYTE_SIZE: CustomSettingType<u64> =
+    CustomSettingType::toml_string(byte_size::parse, |&bytes| byte_size::format(bytes));
 
-pub(super) const MEMORY_SIZE: CustomType<u64> = CustomType {
+pub(super) const MEMORY_SIZE: CustomSettingType<u64> = CustomSettingType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         ..MEMORY_MIN => Err(format!("at least {} is needed", BYTE_SIZE.print(&MEMORY_MIN))),
         bytes => Ok(bytes),
@@ -291,7 +301,7 @@ pub(super) const MEMORY_SIZE: CustomType<u64> = CustomType {
     ..BYTE_SIZE
 };
 
-pub(super) const GROUP_BYTE_SIZE: CustomType<u64> = CustomType {
+pub(super) const GROUP_BYTE_SIZE: CustomSettingType<u64> = CustomSettingType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         ..GROUP_BYTES_MIN => {
             Err(format!("at least {}, such as 8GiB", BYTE_SIZE.print(&GROUP_BYTES_MIN)))
@@ -301,11 +311,11 @@ pub(super) const GROUP_BYTE_SIZE: CustomType<u64> = CustomType {
     ..BYTE_SIZE
 };
 
-pub(super) const ARGUMENT_SIZE: CustomType<u64> =
-    CustomType { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..BYTE_SIZE };
+pub(super) const ARGUMENT_SIZE: CustomSettingType<u64> =
+    CustomSettingType { parse: |text| parse_request_size(text, LONG_VALUE_MAX), ..BYTE_SIZE };
 
-pub(super) const COMMAND_SIZE: CustomType<u64> =
-    CustomType { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..BYTE_SIZE };
+pub(super) const COMMAND_SIZE: CustomSettingType<u64> =
+    CustomSettingType { parse: |text| parse_request_size(text, LONG_CALL_MAX), ..BYTE_SIZE };
 
 fn parse_request_size(text: &str, max: usize) -> Result<u64, String> {
     let [min, max] = [VALUE_MAX as u64, max as u64];
@@ -315,7 +325,7 @@ fn parse_request_size(text: &str, max: usize) -> Result<u64, String> {
     }
 }
 
-pub(super) const SEGMENT_SIZE: CustomType<u64> = CustomType {
+pub(super) const SEGMENT_SIZE: CustomSettingType<u64> = CustomSettingType {
     parse: |text| match BYTE_SIZE.parse(text)? {
         bytes @ SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX if bytes % 4096 == 0 => Ok(bytes),
         _ => {
@@ -326,13 +336,13 @@ pub(super) const SEGMENT_SIZE: CustomType<u64> = CustomType {
     ..BYTE_SIZE
 };
 
-pub(super) const IO_BACKEND: KeywordSetting<IoBackend> = KeywordSetting(&[
+pub(super) const IO_BACKEND: EnumSettingType<IoBackend> = EnumSettingType(&[
     ("auto", IoBackend::Auto),
     ("io_uring", IoBackend::IoUring),
     ("epoll", IoBackend::Epoll),
 ]);
 
-pub(super) const REACTOR_BACKEND: CustomType<ReactorBackend> = CustomType {
+pub(super) const REACTOR_BACKEND: CustomSettingType<ReactorBackend> = CustomSettingType {
     toml_type: TomlType::Text,
     parse: |text| match text.replace('-', "_").as_str() {
         // `glommio`, the name of the previous event loop, is accepted as an alias.
@@ -346,21 +356,32 @@ pub(super) const REACTOR_BACKEND: CustomType<ReactorBackend> = CustomType {
     },
 };
 
-const PORT_KIND: KeywordSetting<Port> =
-    KeywordSetting(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
+pub(super) const CROSS_GROUP_MODE: EnumSettingType<CrossGroupMode> =
+    EnumSettingType(&[("atomic", Atomic), ("split", Split), ("refuse", Refuse)]);
 
-pub(super) const PORT_KINDS: CustomType<Vec<Port>> = CustomType {
+pub(super) const INITIAL_STATE: EnumSettingType<InitialState> =
+    EnumSettingType(&[("auto", Auto), ("new", New), ("existing", Existing)]);
+
+pub(super) const TLS_MODE: EnumSettingType<TlsMode> =
+    EnumSettingType(&[("allow", Allow), ("prefer", Prefer), ("require", Require)]);
+
+const PORT_KIND: EnumSettingType<Port> =
+    EnumSettingType(&[("client", Port::Client), ("resp", Port::Resp), ("admin", Port::Admin)]);
+
+pub(super) const PORT_KIND_LIST: CustomSettingType<Vec<Port>> = CustomSettingType {
     toml_type: TomlType::List,
     parse: |text| {
         let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
         let ports: Result<_, _> = names.map(|name| PORT_KIND.parse(name)).collect();
         ports.map_err(|_| "list any of client, resp and admin".to_owned())
     },
-    print: |ports| ports.iter().map(|port| PORT_KIND.print(port)).collect::<Vec<_>>().join(","),
+    print: |ports| join_with_commas(ports.iter().map(|it| PORT_KIND.print(it))),
 };
 
-pub(super) const LOG_FILTER: CustomType<String> =
-    CustomType { parse: |text| log_filter::parse_filter(text).map(|_| text.to_owned()), ..TEXT };
+pub(super) const LOG_FILTER: CustomSettingType<String> = CustomSettingType {
+    parse: |text| log_filter::parse_filter(text).map(|_| text.to_owned()),
+    ..PLAIN_TEXT
+};
 
 /// The maximum number of Redis listen addresses, all of which are sent to other nodes in the handshake.
 const LISTENERS_MAX: usize = 8;

@@ -3,7 +3,8 @@
 use clap::{Arg, ArgGroup, Command};
 use sunstar_backup_driver as backup;
 use sunstar_cli::{
-    bool_flag, duration_flag, number_flag, output_flag, parent_command, required_arg, value_flag,
+    bool_flag, command_with_subcommands, duration_flag, number_flag, output_flag, required_arg,
+    value_flag,
 };
 use sunstar_remote::master::{admin_addr_flag, admin_command};
 
@@ -13,27 +14,27 @@ use super::{backups, plan, usage};
 
 /// The command line of `sunstar ctl`, with all its subcommands.
 pub fn command() -> Command {
-    parent_command("ctl", "Query and administer a running cluster")
+    command_with_subcommands("ctl", "Query and administer a running cluster")
         .after_help(CTL_HELP)
         .subcommands([
             status_command(),
-            view_command("health", "Check the cluster's health and list any problems")
+            watchable_command("health", "Check the cluster's health and list any problems")
                 .after_help(HEALTH_HELP),
-            view_command("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch_arg()),
-            view_command("groups", "List groups with their members, slots and progress").arg(epoch_arg()),
-            view_command("shards", "Show which group owns which slots, and which slots are moving")
+            watchable_command("nodes", "List nodes: whether each is up or draining, and what it holds").arg(epoch_arg()),
+            watchable_command("groups", "List groups with their members, slots and progress").arg(epoch_arg()),
+            watchable_command("shards", "Show which group owns which slots, and which slots are moving")
                 .arg(epoch_arg()),
-            view_command("epochs", "List changes to the shard map, newest last").arg(
+            watchable_command("epochs", "List changes to the shard map, newest last").arg(
                 number_flag("last", "COUNT").default_value("20").help("Number of epochs to show"),
             ),
             usage::command(),
         ])
         .subcommands(plan::commands())
         .subcommands([
-            change_command("join", "Add groups and give them an even share of the slots")
+            map_change_command("join", "Add groups and give them an even share of the slots")
                 .arg(count_flag("groups", "Number of groups to add"))
                 .arg(count_flag("lanes", "Leaders per new group, each on a different node; clients can write to any of them")),
-            change_command("leave", "Move all slots of these groups to the other groups")
+            map_change_command("leave", "Move all slots of these groups to the other groups")
                 .arg(required_arg("groups", "GROUP,…", "Such as g5,g6")),
             admin_command("forget", "Remove a group from the shard map once it has left and holds no slots").arg(
                 required_arg("group", "GROUP", "A group, such as g5"),
@@ -44,8 +45,8 @@ pub fn command() -> Command {
                 .args([admin_addr_flag("Admin addresses of the nodes to reload"), output_flag()]),
             move_command(),
             gather_slots_command(),
-            change_command("spread", "Give every group an even share of the slots, to use all cores"),
-            change_command("drain", "Move all replicas off a node, so that it can be stopped").arg(node_arg()),
+            map_change_command("spread", "Give every group an even share of the slots, to use all cores"),
+            map_change_command("drain", "Move all replicas off a node, so that it can be stopped").arg(node_arg()),
             admin_command("undrain", "Let a node hold replicas again").arg(node_arg()),
             admin_command("decommission", "Drain a node, wait until it holds nothing, and remove it")
                 .args([node_arg(), timeout_arg(), force_flag()]),
@@ -89,7 +90,7 @@ fn user_command() -> Command {
         Arg::new("rules").value_name("RULE").num_args(0..).allow_hyphen_values(true).help(help);
     let help = "After the rules, give the user the password in this file";
     let password = value_flag("new-password-file", "FILE", help);
-    parent_command("user", "List and change the cluster's users")
+    command_with_subcommands("user", "List and change the cluster's users")
         .subcommand(admin_command("list", "List the users and their rules"))
         .subcommand(
             admin_command("set", "Create or change a user").args([&name, &rules, &password]),
@@ -106,11 +107,11 @@ fn epoch_arg() -> Arg {
     number_flag("epoch", "NUMBER").help("Show this epoch of the shard map; default: the latest")
 }
 
-fn view_command(name: &'static str, about: &'static str) -> Command {
+fn watchable_command(name: &'static str, about: &'static str) -> Command {
     admin_command(name, about).arg(watch_flag())
 }
 
-fn change_command(name: &'static str, about: &'static str) -> Command {
+fn map_change_command(name: &'static str, about: &'static str) -> Command {
     let wait = bool_flag("wait", "Wait until all slots and replicas have moved, and show progress");
     admin_command(name, about).args([wait, timeout_arg(), force_flag()])
 }
@@ -125,7 +126,7 @@ fn node_arg() -> Arg {
 
 fn gather_slots_command() -> Command {
     let auto = bool_flag("auto", "Let the cluster spread them again when that pays");
-    change_command("gather", "Move all slots into one group, or into few if none has room")
+    map_change_command("gather", "Move all slots into one group, or into few if none has room")
         .arg(auto)
 }
 
@@ -136,7 +137,7 @@ fn move_command() -> Command {
     let half = value_flag("half-of", "GROUP", help);
     let to = value_flag("to", "GROUP", "The destination group").required(true);
     let which = ArgGroup::new("which").args(["slots", "half-of"]).required(true);
-    let command = change_command("move", "Move slots to a group");
+    let command = map_change_command("move", "Move slots to a group");
     command.args([slots, half, to]).group(which).after_help(MOVE_HELP)
 }
 
@@ -156,9 +157,10 @@ fn member_command() -> Command {
         .after_help(REPLACE_HELP)
         .args([node_arg(), incarnation])
         .arg(admin_addr_flag("Admin addresses of other nodes; the first that answers is used"))
-        .args(wait_args())
+        .args(wait_flags())
         .arg(output_flag());
-    parent_command("member", "Manage a node's membership in all its groups").subcommand(replace)
+    command_with_subcommands("member", "Manage a node's membership in all its groups")
+        .subcommand(replace)
 }
 
 const REPLACE_HELP: &str = "\
@@ -180,7 +182,7 @@ fn group_commands() -> Command {
         bool_flag("learner", "Add it as a learner, which receives the log but does not vote");
     let about_members = "Show the leader, voters and learners, with their replication progress";
     let about_set = "Make these nodes the voters, in one change, once they have caught up";
-    parent_command("group", "Show or change the members of a group, through any node")
+    command_with_subcommands("group", "Show or change the members of a group, through any node")
         .after_help(GROUP_HELP)
         .subcommands([
             group_command("members", about_members),
@@ -216,11 +218,11 @@ fn group_command(name: &'static str, about: &'static str) -> Command {
 }
 
 fn group_change_command(name: &'static str, about: &'static str) -> Command {
-    group_command(name, about).args(wait_args())
+    group_command(name, about).args(wait_flags())
 }
 
 /// Returns the `--no-wait` and `--timeout` flags.
-fn wait_args() -> [Arg; 2] {
+fn wait_flags() -> [Arg; 2] {
     [
         bool_flag("no-wait", "Return as soon as the change has started"),
         duration_flag("timeout").default_value("60").help("Maximum time to wait"),

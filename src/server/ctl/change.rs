@@ -124,7 +124,8 @@ impl ChangeCommand {
 
     /// Submits `operation` to the shard master. Succeeds if the cluster is already in the requested state.
     fn submit(&self, operation: &PlacementOperation) -> Result<PlacementView, AdminError> {
-        match self.master.request(&operation.clone().force_if(self.is_forced)) {
+        let operation = operation.clone().override_safety_check_if(self.is_forced);
+        match self.master.request(&operation) {
             Err(error) if error.has_reason(GroupError::NoChange) => {
                 if !self.as_json {
                     eprintln!("nothing to do: the cluster is already in that state");
@@ -136,7 +137,8 @@ impl ChangeCommand {
     }
 
     fn decommission(&self, node: NodeId) -> ChangeResult {
-        match self.master.request(&PlacementOperation::Drain { node }.force_if(self.is_forced)) {
+        let drain = PlacementOperation::Drain { node }.override_safety_check_if(self.is_forced);
+        match self.master.request(&drain) {
             // The node is already drained or draining, so continue with the remaining steps.
             Err(error) if error.has_reason(GroupError::NoChange) => {}
             answer => drop(answer?),
@@ -268,7 +270,7 @@ fn upper_half_of_slots(view: &PlacementView, group: GroupId) -> ChangeResult<Vec
 
 #[cfg(test)]
 mod tests {
-    use super::super::views::tests::sample_view;
+    use super::super::views::tests::sample_placement_view;
     use super::*;
     use crate::command;
 
@@ -314,7 +316,7 @@ mod tests {
 
     #[test]
     fn half_of_a_group_is_computed_from_the_shard_map() {
-        let view = sample_view();
+        let view = sample_placement_view();
         assert_eq!(upper_half_of_slots(&view, GroupId(1)).expect("it has some"), [(4_096, 8_191)]);
         assert_eq!(upper_half_of_slots(&view, GroupId(3)).unwrap_err().json["reason"], "invalid");
         assert_eq!(upper_half_of_slots(&view, GroupId(9)).unwrap_err().json["reason"], "invalid");

@@ -89,7 +89,7 @@ impl GroupCommand {
                 Err(error) => return Err(error.into()),
             }
             if is_reverted(&self.operation, &members) {
-                return Err(reverted_error(&members));
+                return Err(change_reverted_error(&members));
             }
         }
         Ok(members)
@@ -145,7 +145,7 @@ fn timeout_error(members: &GroupMembers) -> ChangeError {
 }
 
 /// Builds the error for a membership change that another change has reverted.
-fn reverted_error(members: &GroupMembers) -> ChangeError {
+fn change_reverted_error(members: &GroupMembers) -> ChangeError {
     let (message, remedy) =
         ("another change has undone this one", "repeat the command if you still want it");
     let error = ChangeError::new(Failure::general, "undone", message, remedy);

@@ -15,7 +15,7 @@ use sunstar_admin::{GroupMembers, GroupPlacement, GroupRefusal, NodePlacement, P
 use sunstar_base::{GroupId, NodeId};
 use sunstar_cli::is_json;
 use sunstar_metrics::causes::{self, SYMPTOM_RULE};
-use sunstar_metrics::rules::{self, Finding, LedGroup, Replica, Severity};
+use sunstar_metrics::rules::{self, Finding, LedGroup, ReplicaHealthFields, Severity};
 use sunstar_metrics::{Problem, REMOVED_MESSAGE, zone_loss_text};
 use sunstar_placement::{DEFAULT_REPLICAS, ZoneLossImpact};
 use sunstar_remote::admin_request::{AdminError, PollTimer};
@@ -36,7 +36,7 @@ const PROBLEM_REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 /// The names of the health rules that fire when a node is running out of memory.
 const MEMORY_HEALTH_RULES: [&str; 2] = ["memory_full", "memory_high"];
 
-/// Prepended to the remedy of a memory problem if other nodes have free memory but balancing is off.
+/// The advice shown first for a node short of memory, if other nodes have some free but balancing is off.
 const BALANCING_OFF_HINT: &str =
     "Balancing is off: `sunstar ctl policy --balance on` moves data to emptier nodes.";
 
@@ -119,10 +119,10 @@ impl HealthCommand {
         let view = match self.master.placement() {
             Ok(view) => view,
             Err(AdminError::Refused(refusal)) => return Ok(self.check_without_master(&refusal)),
-            Err(AdminError::Starting(cause)) => return Ok(self.check_while_loading(cause)),
+            Err(AdminError::Starting(cause)) => return Ok(self.report_while_nodes_load(cause)),
             Err(error) => return Err(error),
         };
-        let liveness = self.master.liveness()?;
+        let liveness = self.master.fetch_node_liveness()?;
         let drained = down_nodes(&view, &liveness).filter(|it| is_drained(&view, it));
         let mut findings = HealthReport {
             epoch: view.epoch,
@@ -145,7 +145,7 @@ impl HealthCommand {
         }
         let moves = PendingMoves::from_view(&view);
         if !moves.is_done() {
-            findings.detected.push(rules::SLOTS_MOVING.finding("", moves.describe()));
+            findings.detected.push(rules::SLOTS_MOVING.new_finding("", moves.describe()));
         }
         Ok(self.with_node_statuses(findings))
     }
@@ -178,18 +178,18 @@ impl HealthCommand {
         let GroupRefusal { message, remedy, .. } = refusal;
         let message = format!("the shard master does not answer: {message}; {remedy}");
         let mut detected = vec![symptom_finding("g0", message)];
-        for (node, _) in self.master.liveness().unwrap_or_default().iter().filter(|(_, up)| !up) {
-            detected.push(node_down_finding(*node));
-        }
+        let liveness = self.master.fetch_node_liveness().unwrap_or_default();
+        let down = liveness.iter().filter(|(_, up)| !up);
+        detected.extend(down.map(|(node, _)| node_down_finding(*node)));
         self.with_node_statuses(HealthReport { detected, ..HealthReport::default() })
     }
 
     /// Builds a partial report while the queried nodes are still loading their data from disk.
-    fn check_while_loading(&self, cause: String) -> HealthReport {
+    fn report_while_nodes_load(&self, cause: String) -> HealthReport {
         let mut findings = self.with_node_statuses(HealthReport::default());
         // The node may have loaded its data by now, but no group was checked, so do not report the cluster as healthy.
         if findings.detected.is_empty() {
-            findings.detected.push(rules::CATCHING_UP.finding("", cause));
+            findings.detected.push(rules::CATCHING_UP.new_finding("", cause));
         }
         findings
     }
@@ -213,8 +213,9 @@ impl HealthCommand {
         let mut ignored: Vec<_> =
             drained.map(|it| host_of(&it.client_address).to_owned()).collect();
         for address in &self.master.addresses {
-            let answer = status::fetch_status(address, false);
-            // A drained node may be down, so ignore one silent address on its host (the shard map has no admin addresses).
+            let answer = status::fetch_node_status(address, false);
+            // A drained node is allowed to be down. The shard map does not list its admin address, so match by host:
+            // ignore one unresponsive address for each drained node there.
             let position = ignored.iter().position(|it| answer.is_err() && it == host_of(address));
             if let Some(at) = position {
                 ignored.swap_remove(at);
@@ -235,8 +236,9 @@ impl HealthReport {
         problems.retain(|problem| self.detected.iter().all(|found| found.rule != problem.rule));
         problems.retain(|problem| !self.is_problem_resolved(problem));
         let drained = self.drained_nodes.iter().map(|it| it.node);
-        let drained =
-            drained.map(|it| rules::DRAINED_NODE_DOWN.finding(it, rules::drained_down_message(it)));
+        let drained = drained.map(|it| {
+            rules::DRAINED_NODE_DOWN.new_finding(it, rules::drained_node_down_message(it))
+        });
         problems.extend(drained.map(|it| it.to_problem()));
         self.advise_balancing(&mut problems);
         self.reported_problems = problems;
@@ -283,7 +285,7 @@ impl HealthReport {
             match rule {
                 _ if rule == rules::NODE_DOWN.name => status.peers().any(is_back),
                 _ if rule == rules::NODE_REFUSED.name => true,
-                _ => rules::is_status_rule(rule) && status.is_ready,
+                _ => rules::needs_only_node_status(rule) && status.is_ready,
             }
         };
         let is_resolved = |node: &NodeId| {
@@ -349,7 +351,7 @@ impl HealthReport {
             let lines: Vec<_> = zones.iter().map(zone_loss_text).collect();
             text = format!("{text}zones:\n  {}\n", lines.join("\n  "));
         }
-        CommandOutput { text, error: None, code: u8::from(!is_healthy) }
+        CommandOutput { text, error: None, exit_code: u8::from(!is_healthy) }
     }
 }
 
@@ -365,7 +367,8 @@ fn fails_health_check(problem: &Problem) -> bool {
 /// Returns whether `problem` is of a kind that disappears once nodes have started.
 fn clears_after_startup(problem: &Problem) -> bool {
     let node_rules = [rules::NODE_DOWN, rules::NODE_REFUSED];
-    rules::is_status_rule(&problem.rule) || node_rules.iter().any(|it| it.name == problem.rule)
+    rules::needs_only_node_status(&problem.rule)
+        || node_rules.iter().any(|it| it.name == problem.rule)
 }
 
 fn format_problem(problem: &Problem) -> String {
@@ -416,7 +419,7 @@ fn host_of(address: &str) -> &str {
 
 fn node_down_finding(node: u64) -> Finding {
     let message = format!("n{node} is down, or not seen by the node that was asked");
-    rules::NODE_DOWN.finding(NodeId(node), message)
+    rules::NODE_DOWN.new_finding(NodeId(node), message)
 }
 
 fn check_group(
@@ -431,7 +434,7 @@ fn check_group(
         Ok(members) => rules::check_group(&LedGroup { members, target_members, target_replicas }),
         Err(error) => {
             let message = format!("{} has no leader that answers: {}", placed.group, error.text());
-            vec![rules::NO_LEADER.finding(placed.group, message)]
+            vec![rules::NO_LEADER.new_finding(placed.group, message)]
         }
     }
 }
@@ -445,7 +448,7 @@ fn check_node_status(
     let status = match answer {
         Ok(status) => status,
         Err(AdminError::Starting(cause)) => {
-            return vec![rules::CATCHING_UP.finding(address, cause.clone())];
+            return vec![rules::CATCHING_UP.new_finding(address, cause.clone())];
         }
         Err(error) => {
             return vec![symptom_finding(address, format!("no answer: {}", error.cause()))];
@@ -453,15 +456,16 @@ fn check_node_status(
     };
     let node = NodeId(status.json["node"].as_u64().unwrap_or_default());
     if membership.is_removed(node, status) {
-        return vec![rules::NODE_REMOVED.finding(node, format!("{node} {REMOVED_MESSAGE}"))];
+        return vec![rules::NODE_REMOVED.new_finding(node, format!("{node} {REMOVED_MESSAGE}"))];
     }
-    let replicas = status.groups().filter_map(|it| Some((it, Replica::deserialize(it).ok()?)));
+    let replicas =
+        status.groups().filter_map(|it| Some((it, ReplicaHealthFields::deserialize(it).ok()?)));
     let (left, hosted): (Vec<_>, Vec<_>) = replicas.partition(|(group, replica)| {
         group["leader"].is_null() && membership.has_left_group(node, replica.group)
     });
     let mut problems = Vec::new();
     if status.is_catching_up() {
-        problems.push(rules::CATCHING_UP.finding(node, status.reason.clone()));
+        problems.push(rules::CATCHING_UP.new_finding(node, status.reason.clone()));
     } else if !left.is_empty() {
         let message = format!(
             "{node} still has replicas of groups that it has left. Wait until it has deleted them."
@@ -473,7 +477,7 @@ fn check_node_status(
     for (group, replica) in hosted {
         if group["leader"].is_null() {
             let message = format!("{node}: its replica of {} knows no leader", replica.group);
-            problems.push(rules::NO_LEADER.finding(replica.group, message));
+            problems.push(rules::NO_LEADER.new_finding(replica.group, message));
             problems.extend(check_awaited_members(replica.group, group));
         }
         problems.extend(rules::check_replica(node, &replica));
@@ -481,7 +485,7 @@ fn check_node_status(
     for refused in status.rejected_peers() {
         let (other, remedy) = (&refused["node"], refused["remedy"].as_str().unwrap_or_default());
         let message = format!("{node} refuses n{other}; {remedy}");
-        problems.push(rules::NODE_REFUSED.finding(format!("n{other}"), message));
+        problems.push(rules::NODE_REFUSED.new_finding(format!("n{other}"), message));
     }
     problems
 }
@@ -491,7 +495,7 @@ fn check_awaited_members(group: GroupId, status: &Value) -> Option<Finding> {
     let nodes = status["awaits"].as_array().filter(|_| status["doubt"] == "everything")?;
     let names: Vec<String> = nodes.iter().map(|node| format!("n{node}")).collect();
     let message = format!("{group} waits for {} at its first start", names.join(","));
-    Some(rules::AWAITING_MEMBERS.finding(group, message))
+    Some(rules::AWAITING_MEMBERS.new_finding(group, message))
 }
 
 /// Creates a health finding for a symptom of unknown cause, which a problem reported by a node may explain.
@@ -502,7 +506,7 @@ fn symptom_finding(subject: &str, message: String) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::super::status::tests::sample_status;
-    use super::super::views::tests::sample_view;
+    use super::super::views::tests::sample_placement_view;
     use super::*;
     use sunstar_admin::MemberProgress;
 
@@ -517,7 +521,7 @@ mod tests {
 
     #[test]
     fn group_is_healthy_with_intended_members_and_little_lag() {
-        let view = sample_view();
+        let view = sample_placement_view();
         let problems = |answer| finding_messages(&check_group(&view, &view.groups[0], &answer));
         assert_eq!(problems(Ok(group_members(&[2, 1], TOLERATED_LAG))), [""; 0]);
         assert!(problems(Ok(group_members(&[1, 3], 0)))[0].contains("from n1,n3 to n1,n2"));
@@ -532,7 +536,7 @@ mod tests {
 
     #[test]
     fn under_replicated_group_is_reported() {
-        let mut view = sample_view();
+        let mut view = sample_placement_view();
         let alone = group_members(&[view.groups[1].members[0].0], 0);
         let answer = Ok(GroupMembers { group: GroupId(2), ..alone });
         let lacks = |view: &PlacementView| {
@@ -581,7 +585,7 @@ mod tests {
             let problem = Problem { rule, severity, message, ..Problem::default() };
             let shown = HealthReport::default().with_node_problems(vec![problem]).render(false);
             assert!(shown.text.contains("\n  it"), "{shown:?}");
-            shown.code
+            shown.exit_code
         };
         assert_eq!(code("memory_full", Severity::Critical), 1);
         assert_eq!(code("catching_up", Severity::Warning), 1);
@@ -592,7 +596,7 @@ mod tests {
     #[test]
     fn balancing_is_suggested_only_if_it_would_move_data() {
         let advises = |balances, replicas, full: &[u64]| {
-            let mut view = sample_view();
+            let mut view = sample_placement_view();
             view.nodes[1].draining = false;
             let policy = &mut view.outlook.get_or_insert_default().policy;
             (policy.balances, policy.replicas) = (balances, replicas);
@@ -600,7 +604,7 @@ mod tests {
                 rules::all_rules().find(|it| it.name == MEMORY_HEALTH_RULES[1]).expect("a rule");
             let problem = |&node: &u64| Problem {
                 nodes: vec![NodeId(node)],
-                ..rule.finding(node, "it is full".to_owned()).to_problem()
+                ..rule.new_finding(node, "it is full".to_owned()).to_problem()
             };
             let balanceable_nodes = balanceable_nodes(&view, &[(1, true), (2, true)]);
             let findings = HealthReport { balanceable_nodes, ..HealthReport::default() };
@@ -636,12 +640,12 @@ mod tests {
 
     #[test]
     fn detected_problems_determine_the_exit_code() {
-        let view = sample_view();
+        let view = sample_placement_view();
         let detected = check_liveness(&view, &[(1, true), (2, false)]);
         assert_eq!(detected.len(), 1);
         let shown = HealthReport { detected, ..HealthReport::default() }.render(false);
-        assert!(shown.code == 1 && shown.text.contains("n2 is down"), "{shown:?}");
-        assert_eq!(HealthReport::default().render(true).code, 0);
+        assert!(shown.exit_code == 1 && shown.text.contains("n2 is down"), "{shown:?}");
+        assert_eq!(HealthReport::default().render(true).exit_code, 0);
         let healthy = HealthReport::default().render(false).text;
         assert!(healthy.starts_with("healthy: epoch 0, 0 nodes, 0 groups, every group has"));
     }

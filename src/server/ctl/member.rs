@@ -128,13 +128,13 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use sunstar_admin::{GroupRefusal, GroupReplacement};
+    use sunstar_admin::{GroupRefusal, GroupReplacementProgress};
     use sunstar_base::GroupId;
 
     #[test]
     fn table_shows_remaining_steps_and_reasons() {
         let group =
-            |number, step, trouble| GroupReplacement { group: GroupId(number), step, trouble };
+            |id, step, trouble| GroupReplacementProgress { group: GroupId(id), step, trouble };
         let trouble = GroupRefusal {
             reason: GroupError::NoLeader,
             message: "n3 led g2 last and cannot be reached".to_owned(),

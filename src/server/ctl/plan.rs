@@ -68,7 +68,7 @@ pub(super) fn run(name: &str, matches: &ArgMatches) -> Result<ExitCode, Failure>
     Ok(print_or_watch((name == "plan").then(|| watch_interval(matches)).flatten(), || {
         let view = change.take().map_or_else(
             || master.placement(),
-            |it| master.ensure_change_applied(&it.force_if(is_forced(matches))),
+            |it| master.ensure_change_applied(&it.override_safety_check_if(is_forced(matches))),
         );
         match view.and_then(|view| render_plan(&master, &view, as_json)) {
             Ok(text) => CommandOutput { text, ..CommandOutput::default() },
@@ -119,7 +119,7 @@ fn check_zone_exists(zone: &str, master: &MasterClient) -> Result<(), Failure> {
     )))
 }
 
-/// Computes the impact of losing each zone. For `liveness`, see [`MasterClient::liveness`].
+/// Computes the impact of losing each zone. For `liveness`, see [`MasterClient::fetch_node_liveness`].
 pub(super) fn zone_risks(view: &PlacementView, liveness: &[(u64, bool)]) -> Vec<ZoneLossImpact> {
     let Some(outlook) = &view.outlook else { return Vec::new() };
     let down: Vec<_> = liveness.iter().filter(|it| !it.1).map(|it| NodeId(it.0)).collect();
@@ -135,7 +135,7 @@ fn render_plan(
     as_json: bool,
 ) -> Result<String, AdminError> {
     let outlook = AdminError::require_cluster_v5(view.outlook.as_deref())?;
-    let zones = zone_risks(view, &master.liveness()?);
+    let zones = zone_risks(view, &master.fetch_node_liveness()?);
     if as_json {
         let PlanStatus { policy, next, waits, .. } = outlook;
         let all = json!({ "epoch": view.epoch, "policy": policy, "next": next, "waits": waits, "zones": zones });

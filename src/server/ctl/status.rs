@@ -8,7 +8,7 @@ use sunstar_base::GroupId;
 use sunstar_cli::is_json;
 use sunstar_cli::table::render;
 use sunstar_remote::master::MasterClient;
-use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_status};
+use sunstar_remote::status::{NodeStatus, cluster_mismatch, fetch_node_status};
 
 use super::watch::{CommandOutput, print_or_watch, watch_interval};
 
@@ -23,7 +23,7 @@ pub(crate) fn print_status(matches: &ArgMatches) -> ExitCode {
 
 fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> CommandOutput {
     let answer_of =
-        |address| fetch_status(address, with_hash).map_err(|why| why.cause().to_owned());
+        |address| fetch_node_status(address, with_hash).map_err(|why| why.cause().to_owned());
     let answers: Vec<_> = addresses.iter().map(|address| (address, answer_of(address))).collect();
     let text = if as_json {
         let all: Vec<Value> =
@@ -38,7 +38,7 @@ fn query_and_render(addresses: &[String], with_hash: bool, as_json: bool) -> Com
     };
     let code = answers.iter().map(|(_, answer)| code_of(answer)).max().unwrap_or(0);
     let error = cluster_mismatch(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
-    CommandOutput { text, code: code.max(u8::from(error.is_some())), error }
+    CommandOutput { text, exit_code: code.max(u8::from(error.is_some())), error }
 }
 
 fn node_json(address: &str, answer: &Result<NodeStatus, String>) -> Value {

@@ -66,7 +66,7 @@ impl ViewCommand {
 
     fn query_and_render(&self) -> Result<CommandOutput, AdminError> {
         let view = self.master.request(&self.query)?;
-        let liveness = || self.master.liveness().unwrap_or_default();
+        let liveness = || self.master.fetch_node_liveness().unwrap_or_default();
         let text = match (self.kind, self.as_json) {
             (ViewKind::Nodes, true) => nodes_json(&view, &liveness()),
             (_, true) => render_json(&view),
@@ -214,7 +214,7 @@ pub(super) struct PendingMoves {
     /// The number of groups whose members differ from those in the shard map.
     pub(super) groups_to_reconfigure: usize,
     /// The number of groups whose leader has not reported its progress.
-    pub(super) unreported_groups: usize,
+    pub(super) unreported_group_count: usize,
 }
 
 impl PendingMoves {
@@ -222,7 +222,7 @@ impl PendingMoves {
         let mut moves = Self::default();
         for group in view.groups.iter().filter(|it| !it.stranded) {
             let Some(progress) = &group.progress else {
-                moves.unreported_groups += 1;
+                moves.unreported_group_count += 1;
                 continue;
             };
             moves.slots_to_receive += u64::from(progress.arriving);
@@ -248,7 +248,7 @@ impl PendingMoves {
             (self.slots_to_release, "slot", unreleased.as_str()),
             (self.lagging_groups as u64, "group", "on an older shard map"),
             (self.groups_to_reconfigure as u64, "group", "moving to other nodes"),
-            (self.unreported_groups as u64, "group", "without a progress report"),
+            (self.unreported_group_count as u64, "group", "without a progress report"),
         ];
         let describe = |(count, noun, state): (u64, &str, &str)| {
             format!("{count} {noun}{} {state}", if count == 1 { "" } else { "s" })
@@ -304,7 +304,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Builds a placement in epoch 7 with two nodes (one draining) and three groups (one receiving 100 slots).
-    pub(crate) fn sample_view() -> PlacementView {
+    pub(crate) fn sample_placement_view() -> PlacementView {
         let node = |id: u64| NodePlacement {
             node: NodeId(id),
             client_address: format!("host{id}:7400"),
@@ -345,7 +345,7 @@ pub(super) mod tests {
 
     #[test]
     fn each_view_renders_its_table() {
-        let view = sample_view();
+        let view = sample_placement_view();
         expect![[r"
             epoch 7
 
@@ -391,7 +391,7 @@ pub(super) mod tests {
 
     #[test]
     fn moves_are_done_once_all_groups_report_so() {
-        let mut view = sample_view();
+        let mut view = sample_placement_view();
         assert!(!PendingMoves::from_view(&view).is_done());
         view.groups[0].progress = view.groups[1].progress;
         assert!(PendingMoves::from_view(&view).is_done());

@@ -13,14 +13,14 @@ pub(crate) struct CommandOutput {
     /// The text for standard output.
     pub(crate) text: String,
     pub(crate) error: Option<String>,
-    pub(crate) code: u8,
+    pub(crate) exit_code: u8,
 }
 
 impl CommandOutput {
     /// Builds the output for a failed request.
     pub(crate) fn from_error(error: &AdminError, as_json: bool) -> Self {
         let text = if as_json { format!("{}\n", error.json()) } else { String::new() };
-        Self { text, error: Some(error.text()), code: error.exit_code() }
+        Self { text, error: Some(error.text()), exit_code: error.exit_code() }
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn print_or_watch(
 ) -> ExitCode {
     let is_screen = std::io::stdout().is_terminal();
     loop {
-        let CommandOutput { text, error, code } = render();
+        let CommandOutput { text, error, exit_code } = render();
         let (clear, mut out) =
             (if interval.is_some() && is_screen { CLEAR_SCREEN } else { "" }, std::io::stdout());
         // Flush so that a pipe's reader gets the output now. A closed pipe is not an error.
@@ -55,7 +55,7 @@ pub(crate) fn print_or_watch(
         if let Some(error) = error {
             eprintln!("sunstar: {error}");
         }
-        let Some(interval) = interval.filter(|_| is_read) else { return ExitCode::from(code) };
+        let Some(interval) = interval.filter(|_| is_read) else { return ExitCode::from(exit_code) };
         sleep(interval);
     }
 }

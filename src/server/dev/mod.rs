@@ -24,7 +24,7 @@ use sunstar_cli::failure::Failure;
 use sunstar_remote::status;
 
 use super::config::cpu_list;
-use super::config::machine::Machine;
+use super::config::machine::MachineResources;
 use folder::ClusterDir;
 use node::{Node, NodeSetup};
 use options::Options;
@@ -62,7 +62,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<ExitCode, Failure> {
 
 /// Sets this process's CPU affinity to `list`. The node processes inherit it.
 fn apply_cpuset(list: &str) -> Result<(), String> {
-    let (machine, cpus) = (Machine::detect(), cpu_list::parse(list)?);
+    let (machine, cpus) = (MachineResources::detect(), cpu_list::parse(list)?);
     machine.check_cpus_allowed(&cpus)?;
     machine.set_affinity(&cpus)
 }
@@ -80,7 +80,7 @@ fn run_cluster(
     print_addresses(nodes, folder);
     let mut code = ExitCode::SUCCESS;
     if options.duration_s > 0 {
-        let targets: Vec<_> = nodes.iter().map(|node| node.plan.client_address.clone()).collect();
+        let targets: Vec<_> = nodes.iter().map(|node| node.setup.client_address.clone()).collect();
         code = benchmark::run_benchmark(targets.clone(), options, interrupt)?;
         let is_discarded = folder.is_temporary()
             && (options.once || interrupt.wait(benchmark::SIGNAL_POLL_TIMEOUT));
@@ -103,7 +103,7 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut SignalListener) -> Result<(),
             if let Some(end) = node.take_exit_status() {
                 return Err(Failure::general(format!(
                     "{} ended before it was ready ({end}); the end of {}:\n{}",
-                    node.plan.id,
+                    node.setup.id,
                     node.log_path.display(),
                     node.log_tail(LOG_TAIL_LINES)
                 )));
@@ -122,13 +122,13 @@ fn await_ready(nodes: &mut [Node], interrupt: &mut SignalListener) -> Result<(),
 
 /// Returns why `node` is not ready, or `None` if it is.
 fn not_ready_reason(node: &Node) -> Option<String> {
-    match status::fetch_status(&node.plan.admin_address, false) {
-        Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.plan.id)),
+    match status::fetch_node_status(&node.setup.admin_address, false) {
+        Ok(status) if !status.is_ready => Some(format!("{} says it is not ready", node.setup.id)),
         Ok(status) if !status.knows_all_leaders() => {
-            Some(format!("{} knows no leader of some groups", node.plan.id))
+            Some(format!("{} knows no leader of some groups", node.setup.id))
         }
         Ok(_) => None,
-        Err(error) => Some(format!("{}: {}", node.plan.id, error.cause())),
+        Err(error) => Some(format!("{}: {}", node.setup.id, error.cause())),
     }
 }
 
@@ -138,7 +138,7 @@ fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
         let pid = node.pid().map_or("gone".to_owned(), |pid| pid.to_string());
         let NodeSetup {
             id, client_address, admin_address, resp_plain_addr, resp_cluster_addr, ..
-        } = &node.plan;
+        } = &node.setup;
         let [plain, cluster] = [resp_plain_addr, resp_cluster_addr]
             .map(|address| address.map_or("none".to_owned(), |it| it.to_string()));
         eprintln!(
@@ -146,7 +146,7 @@ fn print_addresses(nodes: &[Node], folder: &ClusterDir) {
              admin http://{admin_address}/  pid {pid}"
         );
     }
-    if status::fetch_status(&nodes[0].plan.admin_address, false)
+    if status::fetch_node_status(&nodes[0].setup.admin_address, false)
         .is_ok_and(|it| it.cores_on_epoll() > 0)
     {
         eprintln!("They run on epoll, not io_uring; their logs say why.");
@@ -158,23 +158,23 @@ fn print_suggestions(nodes: &[Node]) {
         |address_of: fn(&Node) -> &str| nodes.iter().map(address_of).collect::<Vec<_>>().join(",");
     let program = std::env::args().next().unwrap_or_else(|| "sunstar".to_owned());
     eprintln!("\nThe nodes run until Ctrl-C. In another terminal, try:");
-    let target = &nodes[0].plan.client_address;
+    let target = &nodes[0].setup.client_address;
     eprintln!("  {program} put greeting hello --target {target}");
     eprintln!("  {program} get greeting --target {target}");
-    eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.plan.admin_address));
-    if let Some(port) = nodes[0].plan.resp_plain_addr.map(|it| it.port()) {
+    eprintln!("  {program} ctl status --admin-addr {}", join(|node| &node.setup.admin_address));
+    if let Some(port) = nodes[0].setup.resp_plain_addr.map(|it| it.port()) {
         eprintln!("  redis-cli -p {port} mset a 1 b 2            # like a single Redis");
     }
-    if let Some(port) = nodes[0].plan.resp_cluster_addr.map(|it| it.port()) {
+    if let Some(port) = nodes[0].setup.resp_cluster_addr.map(|it| it.port()) {
         eprintln!("  redis-cli -c -p {port} set greeting hello   # like Redis Cluster");
     }
-    let targets = join(|node| &node.plan.client_address);
+    let targets = join(|node| &node.setup.client_address);
     eprintln!("  {program} bench --target {targets} --duration 30s");
     let running = nodes.iter().rev().find_map(|node| Some((node, node.pid()?)));
     if let Some((node, pid)) = running {
         eprintln!("Kill a node under that load, and bring it back:");
         eprintln!("  kill -9 {pid}");
-        eprintln!("  {program} start --config {}", node.plan.config_path.display());
+        eprintln!("  {program} start --config {}", node.setup.config_path.display());
     }
 }
 
@@ -183,7 +183,7 @@ fn wait_for_signal(nodes: &mut [Node], interrupt: &mut SignalListener) {
     while !interrupt.wait(EXIT_POLL_INTERVAL) {
         for node in nodes.iter_mut() {
             if let Some(end) = node.take_exit_status() {
-                eprintln!("{} ended ({end}); its log: {}", node.plan.id, node.log_path.display());
+                eprintln!("{} ended ({end}); its log: {}", node.setup.id, node.log_path.display());
             }
         }
     }

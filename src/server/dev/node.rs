@@ -16,7 +16,7 @@ use crate::server::config::settings::SETTINGS;
 use crate::server::node::start::EXIT_WITH_PARENT;
 
 pub(crate) struct Node {
-    pub(crate) plan: NodeSetup,
+    pub(crate) setup: NodeSetup,
     /// The file that receives the node's standard output and standard error.
     pub(crate) log_path: PathBuf,
     /// The child process, or `None` once its exit has been observed.
@@ -40,13 +40,13 @@ impl Node {
     ///
     /// # Errors
     /// If the current executable cannot be spawned, or the log cannot be written.
-    pub(crate) fn start(plan: NodeSetup, io_backend: Option<&str>) -> io::Result<Self> {
-        let log_path = plan.config_path.with_extension("log");
+    pub(crate) fn start(setup: NodeSetup, io_backend: Option<&str>) -> io::Result<Self> {
+        let log_path = setup.config_path.with_extension("log");
         let log = OpenOptions::new().create(true).append(true).open(&log_path)?;
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(["start", "--initial-cluster-state=new", "--config"])
-            .arg(&plan.config_path)
+            .arg(&setup.config_path)
             .arg(format!("--{EXIT_WITH_PARENT}={}", std::process::id()))
             .args(io_backend.map(|name| format!("--io-backend={name}")))
             .stdin(Stdio::null())
@@ -59,7 +59,7 @@ impl Node {
         for setting in SETTINGS.iter().filter(|setting| setting.section() != "logging") {
             command.env_remove(setting.env_variable());
         }
-        Ok(Self { plan, log_path, child: Some(command.spawn()?) })
+        Ok(Self { setup, log_path, child: Some(command.spawn()?) })
     }
 
     /// Returns the process ID while the node is running.

@@ -14,7 +14,7 @@ use super::ports;
 use crate::base::NodeId;
 use crate::placement::NodeInfo;
 use crate::server::config::layers::Layers;
-use crate::server::config::machine::Machine;
+use crate::server::config::machine::MachineResources;
 use crate::server::config::sources::add_file;
 use crate::server::config::{Config, cluster};
 
@@ -42,18 +42,18 @@ pub(crate) fn plan_nodes(folder: &Path, options: &Options) -> Result<Vec<NodeSet
     if is_new {
         write_config_files(folder, &ids, options)?;
     }
-    ids.iter().map(|&id| read_node_plan(folder, id, options)).collect()
+    ids.iter().map(|&id| read_node_setup(folder, id, options)).collect()
 }
 
 fn config_path(folder: &Path, id: NodeId) -> PathBuf {
     folder.join(format!("{id}.toml"))
 }
 
-fn read_node_plan(folder: &Path, id: NodeId, options: &Options) -> Result<NodeSetup, Failure> {
+fn read_node_setup(folder: &Path, id: NodeId, options: &Options) -> Result<NodeSetup, Failure> {
     let path = config_path(folder, id);
     let mut layers = Layers::new();
     add_file(&mut layers, &path)?;
-    let settings = Config::from_layers(&layers, &Machine::detect())?.settings;
+    let settings = Config::from_layers(&layers, &MachineResources::detect())?.settings;
     let mismatch = |flag: &str, value: &dyn Display| {
         let path = path.display();
         Failure::usage(format!("{path} was made for {flag} {value}: give that, or another --dir"))
@@ -114,7 +114,7 @@ fn write_config_files(folder: &Path, ids: &[NodeId], options: &Options) -> Resul
     let resp = resp_ports(options, first + NODE_COUNT * PORTS_PER_NODE);
     let second = second_listener_base_port(first, resp)?;
     let (plain, cluster) = if options.resp_forward { (resp, second) } else { (second, resp) };
-    let memory = Machine::detect().memory_bytes / 2 / u64::from(NODE_COUNT);
+    let memory = MachineResources::detect().memory_bytes / 2 / u64::from(NODE_COUNT);
     for (position, node) in (0..).zip(&nodes) {
         let ports = ExtraPorts {
             admin: addresses(position) + 2,
@@ -147,7 +147,7 @@ fn base_port(options: &Options) -> Result<u16, Failure> {
     Ok(first)
 }
 
-/// Returns the first of the nodes' Redis ports, or the fallback port `others` if the standard ones are taken.
+/// Returns the first of the nodes' consecutive Redis ports. Falls back to `others` if the standard ports are taken.
 fn resp_ports(options: &Options, others: u16) -> u16 {
     match options.resp_port {
         Some(port) if port > 0 => port.min(u16::MAX - NODE_COUNT),
@@ -162,8 +162,8 @@ fn resp_ports(options: &Options, others: u16) -> u16 {
     }
 }
 
-/// Returns the first port for the second kind of Redis listener (plain or cluster). It is not derived from `base` or
-/// `resp`, because the user may have given the following ports to another cluster.
+/// Each node has a plain and a cluster Redis listener; returns the first port for the kind that `resp` does not cover.
+/// It does not just follow `base` or `resp`, since the user may have given those ports to another cluster.
 fn second_listener_base_port(base: u16, resp: u16) -> Result<u16, Failure> {
     let own = base..base + NODE_COUNT * (PORTS_PER_NODE + 1);
     let is_available = |port| !own.contains(&port) && ports::is_free(port);
@@ -251,7 +251,7 @@ mod tests {
             let plans =
                 plan_nodes(folder.path(), &Options { groups, ..test_options(1) }).expect("planned");
             add_file(&mut layers, &plans[0].config_path).expect("written");
-            let config = Config::from_layers(&layers, &Machine::detect()).expect("valid");
+            let config = Config::from_layers(&layers, &MachineResources::detect()).expect("valid");
             assert_eq!(config.settings.node.auto_placement, gathers);
         }
     }

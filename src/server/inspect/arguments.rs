@@ -2,7 +2,7 @@
 
 use clap::Command;
 use sunstar_backup_driver as backup;
-use sunstar_cli::{bool_flag, output_flag, parent_command, required_arg, value_flag};
+use sunstar_cli::{bool_flag, command_with_subcommands, output_flag, required_arg, value_flag};
 
 use crate::base::GroupId;
 
@@ -16,7 +16,7 @@ pub(crate) fn command() -> Command {
     let per_core = |name, about| subcommand(name, about).arg(core.clone()).arg(group.clone());
     let about_sessions =
         "Show the sessions in each group's newest snapshot, and the requests logged after it";
-    parent_command("inspect", "Show and verify the data directory of a stopped node")
+    command_with_subcommands("inspect", "Show and verify the data directory of a stopped node")
         .after_help(INSPECT_HELP)
         .subcommands([
             subcommand("superblock", "Show both superblock slots and which is current"),

@@ -23,7 +23,7 @@ pub(super) struct Filter {
 
 /// The path to inspect: a data directory, or a single file.
 #[derive(Debug)]
-pub(super) struct InspectPath {
+pub(super) struct PathToInspect {
     path: PathBuf,
     is_file: bool,
 }
@@ -45,7 +45,7 @@ impl Filter {
     }
 }
 
-impl InspectPath {
+impl PathToInspect {
     /// Opens the file or directory at `path`.
     ///
     /// # Errors

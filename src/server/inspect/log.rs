@@ -3,13 +3,13 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Filter, InspectPath, file_name, read_error, read_file};
-use super::report::{Report, Section, Table};
+use super::location::{CoreDirectory, Filter, PathToInspect, file_name, read_error, read_file};
+use super::report::{Report, ReportSection, Table};
 use crate::base::{GroupId, Index};
 use crate::io::{parse_segment_name, read_end_mark};
 use crate::wal::{
-    BatchNumber, BatchView, EndMark, HeaderView, LogConfig, LogError, LogOwner, LogView,
-    LossRecord, RecordView, RecoveredGroup, RecoveredLog, Recovery, SegmentId, SegmentView,
+    BatchNumber, BatchView, EndMark, LogConfig, LogError, LogOwner, LogView, LossRecord,
+    RecordView, RecoveredGroup, RecoveredLog, Recovery, SegmentHeaderView, SegmentId, SegmentView,
     Superblock,
 };
 
@@ -24,7 +24,7 @@ pub(super) struct CoreLog {
 }
 
 /// Builds the report for the logs of all selected cores, or for one segment file.
-pub(super) fn build_report(location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
         let segment = parse_segment_name(&file_name(path)).unwrap_or_default();
         let mut view = LogView::default();
@@ -88,7 +88,7 @@ fn run_log_recovery(
         }
     }
     refused.extend(recover_segments(core, &mut recovery, &readable)?);
-    if let Some(mut second) = recovery.salvage_pass() {
+    if let Some(mut second) = recovery.second_pass_if_damaged() {
         for segment in &view.segments {
             // Ignore errors, because the first recovery pass has already recorded them.
             _ = second.inspect_header(segment.id, &read_file(&core.segments[&segment.id])?);
@@ -112,12 +112,12 @@ fn recover_segments(
     Ok(refused)
 }
 
-fn segment_header(segment: &SegmentView) -> Option<HeaderView> {
+fn segment_header(segment: &SegmentView) -> Option<SegmentHeaderView> {
     segment.header.as_ref().ok().copied().flatten()
 }
 
-fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
-    let mut part = Section::new(format!("{name}: the log"));
+fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> ReportSection {
+    let mut part = ReportSection::new(format!("{name}: the log"));
     part.add_field("segments", log.parsed_log.segments.len());
     part.add_field("start", log.parsed_log.log_start().0);
     part.add_field("durable_upto", log.parsed_log.durable_upto().0);
@@ -125,7 +125,7 @@ fn recovery_summary(name: &str, log: &CoreLog, wanted: &Filter) -> Section {
     if let Some(batch) = end_mark.filter(|batch| batch.0 > 0) {
         part.add_field("end_mark", batch.0);
     }
-    if let Some(fault) = log.end_mark.as_ref().and_then(EndMark::fault) {
+    if let Some(fault) = log.end_mark.as_ref().and_then(EndMark::ignored_copy_reason) {
         part.add_damage(&fault);
     }
     for error in &log.segment_errors {
@@ -165,12 +165,12 @@ fn group_row(group: GroupId, found: &RecoveredGroup) -> Vec<Value> {
         last.map(|entry| entry.index.0).into(),
         last.map(|entry| entry.term.0).into(),
         found.last_reset.map(|mark| mark.index.0).into(),
-        found.retired.into(),
+        found.is_retired.into(),
         found.loss_kind().map(data_loss_kind).into(),
     ]
 }
 
-fn segment_sections(view: &LogView, prefix: &str, wanted: &Filter) -> Vec<Section> {
+fn segment_sections(view: &LogView, prefix: &str, wanted: &Filter) -> Vec<ReportSection> {
     view.segments.iter().map(|segment| segment_section(view, segment, prefix, wanted)).collect()
 }
 
@@ -179,8 +179,8 @@ fn segment_section(
     segment: &SegmentView,
     prefix: &str,
     wanted: &Filter,
-) -> Section {
-    let mut part = Section::new(format!("{prefix}{}.log", segment.id));
+) -> ReportSection {
+    let mut part = ReportSection::new(format!("{prefix}{}.log", segment.id));
     match &segment.header {
         Ok(Some(header)) => add_header_fields(&mut part, header),
         Ok(None) => part.add_field("state", "never used"),
@@ -198,14 +198,14 @@ fn segment_section(
     part
 }
 
-fn add_header_fields(part: &mut Section, header: &HeaderView) {
+fn add_header_fields(part: &mut ReportSection, header: &SegmentHeaderView) {
     let LogOwner { cluster, node, incarnation, core } = header.owner;
     part.add_field("cluster", format!("{:016x}", cluster.0));
     part.add_field("node", node.to_string());
     part.add_field("incarnation", format!("{:016x}", incarnation.0));
     part.add_field("core", core.0);
     part.add_field("order", header.sequence);
-    part.add_field("run", header.process_run);
+    part.add_field("run", header.restart_count);
     part.add_field("salt", format!("{:016x}", header.salt));
     part.add_field("first_batch", header.first_batch.0);
 }
@@ -224,8 +224,8 @@ fn batch_row(view: &LogView, batch: &BatchView) -> Vec<Value> {
     vec![
         batch.number.0.into(),
         batch.offset.into(),
-        batch.bytes.into(),
-        batch.process_run.into(),
+        batch.disk_bytes.into(),
+        batch.restart_count.into(),
         batch.durable_upto.0.into(),
         batch.log_start.0.into(),
         batch.records.len().into(),
@@ -281,7 +281,12 @@ fn record_log_index(record: &RecordView) -> Option<u64> {
 }
 
 /// Reports a bad payload as damage if the batch was durable, or else as an unfinished write.
-fn report_bad_payload(part: &mut Section, view: &LogView, segment: SegmentId, batch: &BatchView) {
+fn report_bad_payload(
+    part: &mut ReportSection,
+    view: &LogView,
+    segment: SegmentId,
+    batch: &BatchView,
+) {
     let named = |record: &RecordView| {
         format!("{} entry {} of term {}", record.group, record.index, record.term)
     };

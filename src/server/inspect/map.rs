@@ -3,13 +3,13 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{InspectPath, file_name, read_file};
-use super::report::{Report, Section, Table};
+use super::location::{PathToInspect, file_name, read_file};
+use super::report::{Report, ReportSection, Table};
 use crate::io::StoredMap;
 use crate::placement::{GroupInfo, NodeInfo};
-use crate::wal::MapFile;
+use crate::wal::ShardMapFile;
 
-pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> {
     let path = location.map_path();
     if !path.exists() {
         return Err(Failure::usage(format!(
@@ -19,9 +19,10 @@ pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
         )));
     }
     let bytes = read_file(&path)?;
-    let mut part = Section::new(file_name(&path));
+    let mut part = ReportSection::new(file_name(&path));
     part.add_field("bytes", bytes.len());
-    part.add_field("checksum", MapFile::checksum(&bytes).map(|checksum| format!("{checksum:08x}")));
+    let checksum = ShardMapFile::checksum(&bytes);
+    part.add_field("checksum", checksum.map(|checksum| format!("{checksum:08x}")));
     match StoredMap::decode(&bytes) {
         Ok(kept) => describe_shard_map(&kept, &mut part),
         Err(error) => part.add_damage(&error),
@@ -29,7 +30,7 @@ pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
     Ok(Report { sections: vec![part] })
 }
 
-fn describe_shard_map(kept: &StoredMap, part: &mut Section) {
+fn describe_shard_map(kept: &StoredMap, part: &mut ReportSection) {
     let map = &kept.map;
     part.add_field("cluster", format!("{:016x}", kept.cluster.0));
     part.add_field("epoch", map.epoch);

@@ -27,7 +27,7 @@ use clap::ArgMatches;
 
 pub(super) use self::arguments::command;
 use self::arguments::{CORE_ARG, ENTRIES_ARG, GROUP_ARG, PATH_ARG};
-use self::location::{Filter, InspectPath};
+use self::location::{Filter, PathToInspect};
 use self::report::Report;
 use crate::base::GroupId;
 use sunstar_cli::failure::Failure;
@@ -39,7 +39,7 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
     let number_arg = |name| matches.try_get_one::<u16>(name).ok().flatten().copied();
     let group = matches.try_get_one::<GroupId>(GROUP_ARG).ok().flatten().copied();
     let wanted = Filter { core: number_arg(CORE_ARG), group, show_entries: flag(ENTRIES_ARG) };
-    let location = InspectPath::open(Path::new(path))?;
+    let location = PathToInspect::open(Path::new(path))?;
     if let Some(process) = location.lock_holder() {
         eprintln!(
             "sunstar: warning: process {process} works in `{path}`: what it is writing just now \
@@ -53,7 +53,7 @@ pub(crate) fn inspect(name: &str, matches: &ArgMatches) -> Result<ExitCode, Fail
     Ok(if report.is_intact() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn build_report(name: &str, location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
+fn build_report(name: &str, location: &PathToInspect, wanted: &Filter) -> Result<Report, Failure> {
     match name {
         "superblock" => superblock::build_report(location),
         "map" => map::build_report(location),

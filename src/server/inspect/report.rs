@@ -7,12 +7,12 @@ use sunstar_cli::table::render;
 
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    pub(super) sections: Vec<Section>,
+    pub(super) sections: Vec<ReportSection>,
 }
 
 /// The report section for one file or directory.
 #[derive(Debug, Default)]
-pub(super) struct Section {
+pub(super) struct ReportSection {
     /// The file or directory, relative to the inspected path.
     name: String,
     fields: Vec<(&'static str, Value)>,
@@ -37,13 +37,13 @@ impl Report {
     }
 
     pub(super) fn to_json(&self, path: &str) -> String {
-        let parts: Vec<Value> = self.sections.iter().map(Section::to_json).collect();
+        let parts: Vec<Value> = self.sections.iter().map(ReportSection::to_json).collect();
         format!("{}\n", json!({ "path": path, "sound": self.is_intact(), "parts": parts }))
     }
 
     /// Renders the report as text with aligned columns.
     pub(super) fn to_text(&self) -> String {
-        let parts: Vec<String> = self.sections.iter().map(Section::to_text).collect();
+        let parts: Vec<String> = self.sections.iter().map(ReportSection::to_text).collect();
         let damage: usize = self.sections.iter().map(|part| part.damage.len()).sum();
         let summary = match damage {
             0 => "sound".to_owned(),
@@ -54,7 +54,7 @@ impl Report {
     }
 }
 
-impl Section {
+impl ReportSection {
     pub(super) fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{CoreDirectory, Filter, InspectPath, read_file};
+use super::location::{CoreDirectory, Filter, PathToInspect, read_file};
 use super::log::CoreLog;
-use super::report::{Report, Section, Table};
+use super::report::{Report, ReportSection, Table};
 use super::snapshot::{DecodedSnapshot, add_log_position, decode_snapshot};
 use crate::base::{AlignedBuf, GroupId, Index, SessionId};
 use crate::kv::{Machine, SessionSummary};
@@ -18,7 +18,7 @@ use crate::wal::{RecoveredGroup, Superblock};
 use crate::wire::client::{Request, parse_request};
 use crate::wire::frame::{Frame, FrameKind, trusted_frames};
 
-pub(super) fn build_report(location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
         let path = path.display();
         return Err(Failure::usage(format!(
@@ -37,7 +37,7 @@ fn core_sections(
     core: &CoreDirectory,
     superblock: Option<&Superblock>,
     wanted: &Filter,
-) -> Result<Vec<Section>, Failure> {
+) -> Result<Vec<ReportSection>, Failure> {
     let log = CoreLog::read(core, superblock)?;
     let snapshots = core.newest_snapshots();
     let logged = log.recovery_result.as_ref().map(|recovered| recovered.groups.clone());
@@ -45,7 +45,7 @@ fn core_sections(
     let groups: BTreeSet<GroupId> = snapshots.keys().chain(logged.keys()).copied().collect();
     let mut parts = Vec::new();
     for group in groups.into_iter().filter(|group| wanted.includes_group(*group)) {
-        let mut part = Section::new(format!("{}: sessions of {group}", core.name));
+        let mut part = ReportSection::new(format!("{}: sessions of {group}", core.name));
         let mut covered = Index::ZERO;
         if let Some(path) = snapshots.get(&group) {
             let found = decode_snapshot(&read_file(path)?, &mut part);
@@ -62,7 +62,7 @@ fn core_sections(
     Ok(parts)
 }
 
-fn add_snapshot_sessions(part: &mut Section, found: Option<DecodedSnapshot>) {
+fn add_snapshot_sessions(part: &mut ReportSection, found: Option<DecodedSnapshot>) {
     let Some(DecodedSnapshot { header, state_machine, .. }) = found else { return };
     add_log_position(part, &header);
     if let Ok(state_machine) = state_machine {
@@ -94,7 +94,7 @@ struct RequestCounts {
     sessions: BTreeSet<SessionId>,
 }
 
-fn add_request_counts(part: &mut Section, logged: &RecoveredGroup, covered: Index) {
+fn add_request_counts(part: &mut ReportSection, logged: &RecoveredGroup, covered: Index) {
     let mut counts = RequestCounts::default();
     for entry in logged.entries.iter().filter(|entry| entry.index > covered) {
         counts.log_entries += 1;

@@ -5,14 +5,14 @@ use std::path::Path;
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{Filter, InspectPath, file_name, read_file};
-use super::report::{Report, Section};
+use super::location::{Filter, PathToInspect, file_name, read_file};
+use super::report::{Report, ReportSection};
 use crate::base::{GroupId, NodeId};
 use crate::kv::{Machine, RestoreError, Restorer};
 use crate::wal::{SnapshotHeader, read_snapshot};
 
 /// Builds the report for all selected snapshots, or for one snapshot file.
-pub(super) fn build_report(location: &InspectPath, wanted: &Filter) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &PathToInspect, wanted: &Filter) -> Result<Report, Failure> {
     if let Some(path) = location.single_file() {
         return Ok(Report { sections: vec![describe_snapshot(&file_name(path), path)?] });
     }
@@ -33,16 +33,16 @@ pub(super) struct DecodedSnapshot {
 }
 
 /// Decodes a snapshot file, recording any damage in `part`.
-pub(super) fn decode_snapshot(bytes: &[u8], part: &mut Section) -> Option<DecodedSnapshot> {
+pub(super) fn decode_snapshot(bytes: &[u8], part: &mut ReportSection) -> Option<DecodedSnapshot> {
     let (header, chunks) = read_snapshot(bytes).inspect_err(|error| part.add_damage(error)).ok()?;
     let state_machine =
         restore_state_machine(header.group, &chunks).inspect_err(|error| part.add_damage(error));
     Some(DecodedSnapshot { header, chunks: chunks.len(), state_machine })
 }
 
-fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
+fn describe_snapshot(name: &str, path: &Path) -> Result<ReportSection, Failure> {
     let bytes = read_file(path)?;
-    let mut part = Section::new(name);
+    let mut part = ReportSection::new(name);
     part.add_field("bytes", bytes.len());
     let Some(decoded) = decode_snapshot(&bytes, &mut part) else { return Ok(part) };
     let DecodedSnapshot { header, chunks, state_machine } = decoded;
@@ -72,7 +72,7 @@ fn describe_snapshot(name: &str, path: &Path) -> Result<Section, Failure> {
 }
 
 /// Adds a snapshot's group, last index and term to `part`.
-pub(super) fn add_log_position(part: &mut Section, header: &SnapshotHeader) {
+pub(super) fn add_log_position(part: &mut ReportSection, header: &SnapshotHeader) {
     part.add_field("group", header.group.to_string());
     part.add_field("index", header.index.0);
     part.add_field("term", header.term.0);

@@ -3,9 +3,9 @@
 use serde_json::Value;
 use sunstar_cli::failure::Failure;
 
-use super::location::{InspectPath, file_name, read_file};
-use super::report::{Report, Section, Table};
-use crate::wal::{BLOCK, SlotView, Superblock};
+use super::location::{PathToInspect, file_name, read_file};
+use super::report::{Report, ReportSection, Table};
+use crate::wal::{BLOCK, Superblock, SuperblockCopyState};
 
 const COLUMNS: &[&str] = &[
     "slot",
@@ -21,10 +21,10 @@ const COLUMNS: &[&str] = &[
     "layout",
 ];
 
-pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
+pub(super) fn build_report(location: &PathToInspect) -> Result<Report, Failure> {
     let path = location.superblock_path();
     let mut bytes = read_file(&path)?;
-    let mut part = Section::new(file_name(&path));
+    let mut part = ReportSection::new(file_name(&path));
     part.add_field("bytes", bytes.len());
     if bytes.len() != 2 * BLOCK {
         part.add_damage(&format!("{} bytes instead of {}", bytes.len(), 2 * BLOCK));
@@ -35,8 +35,8 @@ pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
     let current = decoded.as_ref().ok().map(|(_, slot)| *slot);
     let mut rows = Vec::new();
     for (slot, bytes) in (0..).zip(slots) {
-        let view = Superblock::inspect_slot(bytes, slot);
-        if view != SlotView::Blank && !matches!(view, SlotView::Valid(_)) {
+        let view = Superblock::inspect_copy(bytes, slot);
+        if !matches!(view, SuperblockCopyState::Blank | SuperblockCopyState::Valid(_)) {
             part.add_damage(&format!("slot {slot} cannot be read: {}", state_label(&view)));
         }
         rows.push(superblock_row(slot, &view, current == Some(slot)));
@@ -48,10 +48,10 @@ pub(super) fn build_report(location: &InspectPath) -> Result<Report, Failure> {
     Ok(Report { sections: vec![part] })
 }
 
-fn superblock_row(slot: u8, view: &SlotView, current: bool) -> Vec<Value> {
+fn superblock_row(slot: u8, view: &SuperblockCopyState, current: bool) -> Vec<Value> {
     let mut row = vec![slot.into(), state_label(view).into(), current.into()];
     match view {
-        SlotView::Valid(block) => row.extend([
+        SuperblockCopyState::Valid(block) => row.extend([
             block.sequence.into(),
             format!("{:016x}", block.cluster.0).into(),
             block.node.to_string().into(),
@@ -66,11 +66,11 @@ fn superblock_row(slot: u8, view: &SlotView, current: bool) -> Vec<Value> {
     row
 }
 
-fn state_label(view: &SlotView) -> String {
+fn state_label(view: &SuperblockCopyState) -> String {
     match view {
-        SlotView::Blank => "blank".to_owned(),
-        SlotView::Damaged => "damaged".to_owned(),
-        SlotView::Unsupported(error) => error.to_string(),
-        SlotView::Valid(_) => "whole".to_owned(),
+        SuperblockCopyState::Blank => "blank".to_owned(),
+        SuperblockCopyState::Damaged => "damaged".to_owned(),
+        SuperblockCopyState::UnsupportedFormat(error) => error.to_string(),
+        SuperblockCopyState::Valid(_) => "whole".to_owned(),
     }
 }

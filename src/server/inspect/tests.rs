@@ -40,7 +40,7 @@ impl TestDataDir {
     }
 
     fn inspect(&self, name: &str, wanted: &Filter) -> Report {
-        let location = InspectPath::open(self.directory.path()).expect("it exists");
+        let location = PathToInspect::open(self.directory.path()).expect("it exists");
         build_report(name, &location, wanted).expect("readable")
     }
 
@@ -55,7 +55,7 @@ impl TestDataDir {
     }
 }
 
-const LOG_SEED: u64 = 5;
+const LOG_RANDOM_SEED: u64 = 5;
 
 const LOG_OWNER: LogOwner = LogOwner {
     cluster: ClusterId(0xC1),
@@ -75,8 +75,8 @@ fn superblock() -> Vec<u8> {
         initial_group_count: 3,
         segment_bytes: SEGMENT_BYTES as u64,
         generation: 0,
-        log_seed: LOG_SEED,
-        core_mapping: Superblock::CORE_MAPPING,
+        segment_salt_seed: LOG_RANDOM_SEED,
+        core_mapping: Superblock::CORE_MAPPING_VERSION,
     };
     [old.encode(0), Superblock { sequence: 2, ..old }.encode(1)].concat()
 }
@@ -104,7 +104,7 @@ fn sample_entry(index: u64) -> EntryRecord {
 /// Builds a log's first segment with one write batch per closure in `turns`, which adds that batch's records.
 fn build_segment(turns: &[&dyn Fn(&mut Log)]) -> Vec<u8> {
     let segment_bytes = SEGMENT_BYTES as u64;
-    let mut log = Log::new(LogConfig { owner: LOG_OWNER, segment_bytes, seed: LOG_SEED });
+    let mut log = Log::new(LogConfig { owner: LOG_OWNER, segment_bytes, seed: LOG_RANDOM_SEED });
     let (mut bytes, mut wanted, mut writes) = (vec![0; SEGMENT_BYTES], Vec::new(), Vec::new());
     log.segments_to_create(&mut wanted);
     for segment in wanted {
@@ -128,7 +128,7 @@ fn sample_snapshot() -> Vec<u8> {
     let session = machine.open_session(0).expect("there is room");
     let mut batch = machine.begin_batch(session, Sequence(4)).expect("open");
     let operation = Operation::Put { key: b"key", value: b"value" };
-    let position = At { index: Index(1), position: 0 };
+    let position = At { index: Index(1), within_entry: 0 };
     batch.apply(position, Some(Command { sequence: Sequence(4), operation }));
     let (index, term, timestamp) = machine.applied();
     let header = SnapshotHeader {
@@ -271,7 +271,7 @@ fn log_damage_report_names_the_affected_entries() {
 #[test]
 fn copy_and_data_loss_records_are_labeled() {
     let data_dir = TestDataDir::new();
-    let doubt = |kind| LossRecord { kind, resume_after: Index(2) };
+    let doubt = |kind| LossRecord { kind, resume_after_index: Index(2) };
     let log = build_segment(&[
         &|log| (1..=2).for_each(|index| log.stage_entry(G1, sample_entry(index))),
         &|log| log.stage_data_loss(G1, doubt(LossRecord::LOST_VOTES)),
@@ -382,11 +382,11 @@ fn filters_restrict_the_report() {
     let nothing =
         data_dir.inspect("snapshot", &Filter { group: Some(GroupId(2)), ..Filter::default() });
     assert!(nothing.sections.is_empty());
-    let location = InspectPath::open(data_dir.directory.path()).expect("it exists");
+    let location = PathToInspect::open(data_dir.directory.path()).expect("it exists");
     let other_core = build_report("log", &location, &Filter { core: Some(7), ..Filter::default() });
     let refused = other_core.expect_err("no such core");
     assert!(refused.code == 2 && refused.text.contains("core 7"), "{refused:?}");
-    assert!(InspectPath::open(&data_dir.path("nowhere")).is_err());
+    assert!(PathToInspect::open(&data_dir.path("nowhere")).is_err());
 }
 
 #[test]
@@ -397,7 +397,7 @@ fn a_single_file_can_be_inspected() {
         ("log", "core-0/segment-0.log"),
         ("snapshot", "core-0/1-1.snap"),
     ] {
-        let location = InspectPath::open(&data_dir.path(file)).expect("it exists");
+        let location = PathToInspect::open(&data_dir.path(file)).expect("it exists");
         let report = build_report(name, &location, &Filter::default()).expect("readable");
         assert!(report.is_intact() && !report.sections.is_empty(), "{name}: {}", report.to_text());
     }
@@ -448,7 +448,7 @@ fn the_map_is_shown_and_damage_to_it_is_named() {
     let report = data_dir.inspect("map", &Filter::default());
     assert!(!report.is_intact() && report.to_text().contains("checksum"), "{}", report.to_text());
     fs::remove_file(data_dir.path("map")).expect("it was there");
-    let location = InspectPath::open(data_dir.directory.path()).expect("it exists");
+    let location = PathToInspect::open(data_dir.directory.path()).expect("it exists");
     let failure = build_report("map", &location, &Filter::default()).expect_err("it has none");
     assert!(format!("{failure:?}").contains("for the first time"), "{failure:?}");
 }

@@ -150,11 +150,11 @@ fn read_input() -> io::Result<Vec<u8>> {
     }
     // The remaining length is known for a file, and is 0 for a pipe.
     let left = input.metadata()?.len().saturating_sub(input.stream_position().unwrap_or(0));
-    read_at_most(input, left, LONG_VALUE_MAX as u64)
+    read_to_end_with_limit(input, left, LONG_VALUE_MAX as u64)
 }
 
 /// Reads all of `input`, failing if it exceeds `max` bytes. `known` is a lower bound on its length.
-fn read_at_most(input: impl Read, known: u64, max: u64) -> io::Result<Vec<u8>> {
+fn read_to_end_with_limit(input: impl Read, known: u64, max: u64) -> io::Result<Vec<u8>> {
     let mut value = Vec::new();
     if known > max || input.take(max + 1).read_to_end(&mut value)? as u64 > max {
         let max = byte_size::format(max);
@@ -177,9 +177,9 @@ mod tests {
 
     #[test]
     fn input_is_read_up_to_the_limit_and_no_further() {
-        assert_eq!(read_at_most(&b"abcd"[..], 0, 4).unwrap(), b"abcd");
-        assert!(read_at_most(io::repeat(0), 0, 4).is_err());
-        assert!(read_at_most(io::empty(), 5, 4).is_err());
+        assert_eq!(read_to_end_with_limit(&b"abcd"[..], 0, 4).unwrap(), b"abcd");
+        assert!(read_to_end_with_limit(io::repeat(0), 0, 4).is_err());
+        assert!(read_to_end_with_limit(io::empty(), 5, 4).is_err());
     }
 
     #[test]

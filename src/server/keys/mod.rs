@@ -15,38 +15,39 @@ use clap::ArgMatches;
 
 pub(super) use self::arguments::commands;
 use self::arguments::{KeyCommand, Request};
-use self::outcome::Outcome;
+use self::outcome::KeyCommandOutcome;
 use crate::client::blocking::{Client, ConnectError};
 use crate::client::{ClientError, Options};
 use sunstar_cli::{is_json, ports};
 use sunstar_remote::admin_request::now;
 use sunstar_remote::client_port;
-use sunstar_remote::connection::security;
+use sunstar_remote::connection::auth_and_tls;
 
 pub(super) fn run(name: &str, matches: &ArgMatches) -> ExitCode {
-    let request = Request::from_args(name, matches).map_err(Outcome::Invalid);
+    let request = Request::from_args(name, matches).map_err(KeyCommandOutcome::Invalid);
     let outcome = request.and_then(|request| {
         let mut client = connect(&request.targets, request.timeout)?;
-        execute_request(&mut client, &request).map_err(Outcome::from)
+        execute_request(&mut client, &request).map_err(KeyCommandOutcome::from)
     });
     outcome.unwrap_or_else(|failure| failure).report(is_json(matches))
 }
 
 /// Connects, waiting for a node that is still starting. Fails early if the ports are closed or speak another protocol.
-fn connect(targets: &[String], timeout: Duration) -> Result<Client, Outcome> {
+fn connect(targets: &[String], timeout: Duration) -> Result<Client, KeyCommandOutcome> {
     let failed = |error: ConnectError| match error {
-        ConnectError::Refused(_) => {
-            Outcome::Rejected(format!("{error}; check --user, --password-file and --cacert"))
-        }
-        _ => Outcome::Unreachable(error.to_string()),
+        ConnectError::Refused(_) => KeyCommandOutcome::Rejected(format!(
+            "{error}; check --user, --password-file and --cacert"
+        )),
+        _ => KeyCommandOutcome::Unreachable(error.to_string()),
     };
-    // Try short connection attempts with throwaway clients, as a client's connect timeout also limits its commands.
-    let (until, mut span) = (now() + timeout, Duration::from_micros(ports::PROBE_DELAY.0));
+    // Probe with throwaway clients: a short connect timeout on the real client would also apply to its command.
+    let until = now() + timeout;
+    let mut span = Duration::from_micros(ports::WRONG_PROTOCOL_PROBE_DELAY.0);
     loop {
         match first_responsive_target(targets, span.min(until.saturating_duration_since(now()))) {
             Ok(target) => return try_connect(&target, timeout).map_err(failed),
             Err(ConnectError::Unreachable { .. }) => {
-                check_ports(targets).map_err(Outcome::Unreachable)?;
+                check_ports(targets).map_err(KeyCommandOutcome::Unreachable)?;
             }
             Err(error) => return Err(failed(error)),
         }
@@ -80,7 +81,8 @@ fn first_responsive_target(targets: &[String], timeout: Duration) -> Result<Stri
 }
 
 fn try_connect(target: &str, timeout: Duration) -> Result<Client, ConnectError> {
-    Client::connect_with(&[target], Options::default().with_operation_timeout(timeout), security())
+    let options = Options::default().with_operation_timeout(timeout);
+    Client::connect_with(&[target], options, auth_and_tls())
 }
 
 /// Fails if all ports in `targets` are closed, or all speak another protocol.
@@ -97,12 +99,13 @@ fn check_ports(targets: &[String]) -> Result<(), String> {
 fn execute_request(
     client: &mut Client,
     Request { verb, key, value, .. }: &Request,
-) -> Result<Outcome, ClientError> {
+) -> Result<KeyCommandOutcome, ClientError> {
+    use KeyCommandOutcome::{Done, Length, NotFound, Value};
     Ok(match verb {
-        KeyCommand::Put => client.put(key, value).map(|_| Outcome::Done)?,
-        KeyCommand::Append => Outcome::Length(client.append(key, value)?.value),
-        KeyCommand::Get => client.get(key)?.value.map_or(Outcome::NotFound, Outcome::Value),
-        KeyCommand::Delete if client.delete(key)?.value => Outcome::Done,
-        KeyCommand::Delete => Outcome::NotFound,
+        KeyCommand::Put => client.put(key, value).map(|_| Done)?,
+        KeyCommand::Append => Length(client.append(key, value)?.value),
+        KeyCommand::Get => client.get(key)?.value.map_or(NotFound, Value),
+        KeyCommand::Delete if client.delete(key)?.value => Done,
+        KeyCommand::Delete => NotFound,
     })
 }

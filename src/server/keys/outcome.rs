@@ -11,7 +11,7 @@ use sunstar_cli::failure::Failure;
 use crate::client::ClientError;
 
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum KeyCommandOutcome {
     /// A put succeeded, or a delete removed its key.
     Done,
     Length(i64),
@@ -28,7 +28,7 @@ pub(super) enum Outcome {
     Invalid(String),
 }
 
-impl From<ClientError> for Outcome {
+impl From<ClientError> for KeyCommandOutcome {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Command(_) => Self::Invalid(error.to_string()),
@@ -40,7 +40,7 @@ impl From<ClientError> for Outcome {
     }
 }
 
-impl Outcome {
+impl KeyCommandOutcome {
     /// Prints the outcome and returns the exit code.
     pub(super) fn report(&self, as_json: bool) -> ExitCode {
         let mut output = io::stdout().lock();
@@ -50,7 +50,7 @@ impl Outcome {
             // A broken pipe is not an error, because a reader such as `head` exits early.
             Err(error) if error.kind() != ErrorKind::BrokenPipe => {
                 let code = Failure::general(format!("standard output: {error}")).report();
-                // An output error fails only `get`, because a write's exit code must still say whether the write happened.
+                // Failing to print is fatal only for `get`. For a write, the exit code must say whether the write happened.
                 if matches!(self, Self::Value(_)) {
                     return code;
                 }
@@ -117,7 +117,7 @@ mod tests {
             (ClientError::Rejected(Rejection::NoLeader), "rejected", 1),
             (ClientError::Unknown(Doubt::TimedOut), "unknown", 3),
         ] {
-            let outcome = Outcome::from(error);
+            let outcome = KeyCommandOutcome::from(error);
             assert_eq!(outcome.json()["outcome"], name);
             assert_eq!(outcome.to_failure().map(|failure| failure.code), Some(code));
         }

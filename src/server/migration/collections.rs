@@ -10,14 +10,14 @@ use super::streams;
 /// The size at which a command is split, so that no single log entry stalls the target's core.
 const COMMAND_SPLIT_BYTES: usize = 256 << 10;
 
-pub(super) type Commands<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
+pub(super) type EncodedCommandIter<'a> = Box<dyn Iterator<Item = Vec<u8>> + 'a>;
 
 /// Returns the commands that replace a key, to be executed in order. A small collection needs only one.
 pub(super) fn to_commands<'a>(
     key: &'a [u8],
     value: &'a Collection,
     expiry_ms: Option<i64>,
-) -> Commands<'a> {
+) -> EncodedCommandIter<'a> {
     // Raise the expiry time to at least 1 ms, because `RESTORE` treats 0 as no expiry.
     let expiry = expiry_ms.map_or(0, |expiry| expiry.max(1)).to_string();
     if (1..=COMMAND_SPLIT_BYTES).contains(&value.size()) {
@@ -33,7 +33,7 @@ pub(super) fn to_commands<'a>(
     )
 }
 
-fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> Commands<'a> {
+fn insert_commands<'a>(key: &'a [u8], collection: &'a Collection) -> EncodedCommandIter<'a> {
     let command = match collection.kind() {
         Type::List => "RPUSH",
         Type::Set => "SADD",

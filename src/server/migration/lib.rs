@@ -21,7 +21,7 @@ mod skipped;
 mod streams;
 mod target;
 
-pub use files::{log_commands, parse_manifest_entries};
+pub use files::{parse_aof_commands, parse_manifest_entries};
 pub use import::import;
 pub use live::parsers::{parse_cluster_nodes, parse_redis_replies, parse_redis_url};
 pub use options::import_command;

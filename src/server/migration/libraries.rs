@@ -10,7 +10,7 @@ use sunstar_rdb::payload;
 
 use super::options::Options;
 use super::skipped::{SkipLog, SkipOrigin, SkipReason, SkippedItem};
-use super::target::Target;
+use super::target::TargetCluster;
 
 /// The code of each Redis function library in one source file or server, by library name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,9 +117,9 @@ impl LibrarySync {
     }
 
     /// Updates the target's libraries. Deletes before loading, because a function may have moved between libraries.
-    pub(super) fn update_target(
+    pub(super) fn update_target_libraries(
         &mut self,
-        target: &mut Target,
+        target: &mut TargetCluster,
         skipped: &mut SkipLog,
     ) -> Result<(), Failure> {
         if std::mem::replace(&mut self.is_synced, true) {

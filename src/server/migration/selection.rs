@@ -18,18 +18,19 @@ pub(super) enum ImportAction {
 /// The import filter: the databases that the user selected, and the target's limits.
 #[derive(Clone, Copy)]
 pub(super) struct ImportFilter {
-    pub(super) databases: DatabaseFilter,
-    pub(super) limits: TargetLimits,
+    pub(super) database_filter: DatabaseFilter,
+    pub(super) target_limits: TargetLimits,
 }
 
 impl ImportFilter {
     pub(super) fn select_item(self, item: Item) -> Result<ImportAction, Failure> {
         let (reason, name) = match item {
-            Item::Key(Record { key: None, .. }) => {
-                (SkipReason::KeyTooLong(self.limits.key_bytes_max), b"(too long to show)".to_vec())
-            }
+            Item::Key(Record { key: None, .. }) => (
+                SkipReason::KeyTooLong(self.target_limits.key_bytes_max),
+                b"(too long to show)".to_vec(),
+            ),
             Item::Key(Record { key: Some(key), database, value, expiry_ms }) => {
-                if let Some(database) = self.databases.find(database) {
+                if let Some(database) = self.database_filter.find(database) {
                     let write = self.select_key(database, key, value, expiry_ms);
                     return Ok(write.map_or_else(ImportAction::Skip, ImportAction::Write));
                 }
@@ -58,7 +59,7 @@ impl ImportFilter {
     ) -> Result<KeyWrite, SkippedItem> {
         let write = |key, content| Ok(KeyWrite { database, key, content, expiry_ms });
         let TargetLimits { value_bytes_max, supports_collections, cluster_version, .. } =
-            self.limits;
+            self.target_limits;
         let unsupported = |name: &str| SkipReason::UnsupportedType(TypeName(name.to_owned()));
         let fits =
             |all: &Collection| all.elements().flatten().all(|it| it.len() <= value_bytes_max);
@@ -98,9 +99,9 @@ impl ImportFilter {
     /// Returns why the target cannot store a key with this name, or `None` if it can.
     pub(super) const fn key_skip_reason(self, key: &[u8]) -> Option<SkipReason> {
         match key.len() {
-            0 if !self.limits.allows_empty_key => Some(SkipReason::EmptyKey),
-            length if length > self.limits.key_bytes_max => {
-                Some(SkipReason::KeyTooLong(self.limits.key_bytes_max))
+            0 if !self.target_limits.allows_empty_key => Some(SkipReason::EmptyKey),
+            length if length > self.target_limits.key_bytes_max => {
+                Some(SkipReason::KeyTooLong(self.target_limits.key_bytes_max))
             }
             _ => None,
         }

@@ -40,9 +40,9 @@ pub(super) enum SkipReason {
 #[derive(Clone, Copy)]
 pub(super) enum SkipOrigin {
     /// The skipped item was in the RDB snapshot of the source file or primary with this index.
-    Snapshot(usize),
-    /// The skipped item came from a write after the source's snapshot, so one key may be counted many times.
-    LaterWrite,
+    RdbSnapshot(usize),
+    /// The item is a write made after the source's RDB snapshot. Each write counts, even if it is to the same key.
+    WriteAfterSnapshot,
     /// The merged function libraries of all sources.
     Libraries,
 }
@@ -55,14 +55,14 @@ pub(super) struct SkipLog {
 
 #[derive(Default)]
 struct SkipCounts {
-    by_snapshot: BTreeMap<usize, u64>,
+    count_by_snapshot: BTreeMap<usize, u64>,
     libraries: u64,
     writes_after_snapshot: u64,
     examples: Vec<String>,
 }
 
 const EXAMPLES_MAX: usize = 3;
-const EXAMPLE_BYTES_MAX: usize = 60;
+const PRINTED_KEY_BYTES_MAX: usize = 60;
 
 impl SkipLog {
     pub(super) fn new(list: Option<&Path>, allows_skipping: bool) -> Result<Self, Failure> {
@@ -79,12 +79,14 @@ impl SkipLog {
         }
         let row = self.by_reason.entry(reason).or_default();
         match origin {
-            SkipOrigin::Snapshot(number) => *row.by_snapshot.entry(number).or_default() += 1,
+            SkipOrigin::RdbSnapshot(number) => {
+                *row.count_by_snapshot.entry(number).or_default() += 1;
+            }
             SkipOrigin::Libraries => row.libraries += 1,
-            SkipOrigin::LaterWrite => row.writes_after_snapshot += 1,
+            SkipOrigin::WriteAfterSnapshot => row.writes_after_snapshot += 1,
         }
         if row.examples.len() < EXAMPLES_MAX {
-            let (shown, rest) = name.split_at(name.len().min(EXAMPLE_BYTES_MAX));
+            let (shown, rest) = name.split_at(name.len().min(PRINTED_KEY_BYTES_MAX));
             let example = quote_key(shown) + if rest.is_empty() { "" } else { "…" };
             if !row.examples.contains(&example) {
                 row.examples.push(example);
@@ -96,7 +98,7 @@ impl SkipLog {
     /// Resets the counts of items skipped in a source's snapshot, because a newer snapshot is about to replace it.
     pub(super) fn reset_snapshot_counts(&mut self, snapshot: usize) {
         for row in self.by_reason.values_mut() {
-            row.by_snapshot.remove(&snapshot);
+            row.count_by_snapshot.remove(&snapshot);
         }
     }
 
@@ -138,7 +140,7 @@ impl SkipLog {
 
 impl SkipCounts {
     fn count(&self) -> u64 {
-        self.by_snapshot.values().sum::<u64>() + self.libraries
+        self.count_by_snapshot.values().sum::<u64>() + self.libraries
     }
 }
 
@@ -183,7 +185,7 @@ pub(super) fn describe_rdb_error(
     reader: &Reader<impl io::Read>,
     error: &Error,
 ) -> (String, Option<String>) {
-    let key = reader.failed_key().map(|it| quote_key(&it[..it.len().min(EXAMPLE_BYTES_MAX)]));
+    let key = reader.failed_key().map(|it| quote_key(&it[..it.len().min(PRINTED_KEY_BYTES_MAX)]));
     let cause = key.map_or_else(|| error.to_string(), |key| format!("at the key {key}, {error}"));
     let version = reader
         .unknown_version()

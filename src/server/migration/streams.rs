@@ -26,7 +26,7 @@ pub(super) fn stream_fill_commands<'a>(
     let (state, length) = (stream.stream_state(), stream_entries(stream).len() as u64);
     let last = stream.elements().next().map_or(StreamId::ZERO, |it| StreamId::from_bytes(it[1]));
     let first = stream_entries(stream).next().map_or(StreamId::MAX, |it| it.0);
-    let placeholders = placeholder_ids(stream);
+    let placeholders = deleted_pending_entry_ids(stream);
     // Remove leading placeholder entries by `XTRIM`, because `XDEL` leaves stream state that `XSETID` cannot reset.
     let mut cleanup: Vec<_> =
         placeholders.range(first..).map(|id| command("XDEL", &id.to_string())).collect();
@@ -51,7 +51,7 @@ fn stream_entries(stream: &Collection) -> impl ExactSizeIterator<Item = (StreamI
     stream.elements().skip(1).map(|[id, fields]| (StreamId::from_bytes(id), fields))
 }
 
-fn placeholder_ids(stream: &Collection) -> BTreeSet<StreamId> {
+fn deleted_pending_entry_ids(stream: &Collection) -> BTreeSet<StreamId> {
     let ids: Vec<_> = stream_entries(stream).map(|it| it.0).collect();
     let pending = stream.stream_state().groups.iter().flat_map(|group| &group.pending);
     pending.map(|it| it.id).filter(|id| ids.binary_search(id).is_err()).collect()

@@ -15,7 +15,7 @@ use sunstar_client::{self as client, Answer, ClientError, Command, Rejection, Re
 use sunstar_rdb::Collection;
 use sunstar_remote::{connection, version};
 
-use super::collections::{self, Commands};
+use super::collections::{self, EncodedCommandIter};
 use super::options::{DatabaseFilter, Options};
 use super::skipped::quote_key;
 
@@ -44,14 +44,14 @@ pub(super) struct TargetLimits {
 }
 
 impl TargetLimits {
-    pub(super) const NEWEST_VERSION: Self = Self {
+    pub(super) const FOR_NEWEST_VERSION: Self = Self {
         supports_collections: true,
         allows_empty_key: true,
         cluster_version: ClusterVersion::NEWEST,
         key_bytes_max: LONG_KEY_MAX,
         value_bytes_max: LONG_VALUE_MAX,
     };
-    const BEFORE_VERSION_4: Self = Self {
+    const BEFORE_CLUSTER_VERSION_4: Self = Self {
         supports_collections: true,
         allows_empty_key: false,
         cluster_version: ClusterVersion::THIRD,
@@ -60,12 +60,12 @@ impl TargetLimits {
     };
 }
 
-/// The cluster being imported into. Buffered writes are unordered: call [`Target::flush`] before rewriting a key.
+/// The cluster being imported into. Buffered writes are unordered: call [`TargetCluster::flush`] before rewriting a key.
 #[derive(Default)]
-pub(super) struct Target {
+pub(super) struct TargetCluster {
     /// The connection to the target, or `None` in a dry run.
     client: Option<Client>,
-    /// Buffered writes. They are submitted together, so that no command's timeout runs while waiting for the source.
+    /// Writes not yet submitted. Submitting each at once would start its timeout while the import waits for the source.
     batch: Vec<KeyWrite>,
     batch_bytes: usize,
     /// Whether the user may lack permissions for some keys or commands. `None` until the first permission check.
@@ -78,9 +78,9 @@ pub(super) const BATCH_KEYS_MAX: usize = 16 << 10;
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
 const PENDING_ACL_CHECKS_MAX: usize = 256;
 
-impl Target {
+impl TargetCluster {
     pub(super) fn connect(options: &Options) -> Result<Self, Failure> {
-        let access = connection::security().clone().with_cluster(options.cluster);
+        let access = connection::auth_and_tls().clone().with_cluster(options.cluster);
         let connect = || Client::connect_with(&options.target, client::Options::default(), &access);
         let client = (!options.dry_run).then(connect).transpose().map_err(Failure::unreachable)?;
         Ok(Self { client, ..Self::default() })
@@ -88,13 +88,13 @@ impl Target {
 
     /// Queries the target's limits. If the user lacks permission for that, an oversized write fails later instead.
     pub(super) fn limits(&mut self) -> Result<TargetLimits, Failure> {
-        let Some(client) = &mut self.client else { return Ok(TargetLimits::NEWEST_VERSION) };
+        let Some(client) = &mut self.client else { return Ok(TargetLimits::FOR_NEWEST_VERSION) };
         let cluster_version = version::probe_data_types(client)?;
         if cluster_version.rules().has_long_values() {
-            return Ok(TargetLimits { cluster_version, ..TargetLimits::NEWEST_VERSION });
+            return Ok(TargetLimits { cluster_version, ..TargetLimits::FOR_NEWEST_VERSION });
         }
         let supports_collections = cluster_version.rules().has_collections();
-        Ok(TargetLimits { supports_collections, ..TargetLimits::BEFORE_VERSION_4 })
+        Ok(TargetLimits { supports_collections, ..TargetLimits::BEFORE_CLUSTER_VERSION_4 })
     }
 
     /// Fails, here or in [`Self::finish_acl_checks`], if the user lacks permission for `write`. Its commands are sent as
@@ -125,7 +125,7 @@ impl Target {
         let commands = checks.iter().map(|(key, call)| Command::Call { key, call, reads: true });
         let tickets: Result<Vec<_>, _> = commands.map(|command| client.submit(command)).collect();
         for ((key, _), ticket) in checks.iter().zip(tickets.map_err(Failure::general)?) {
-            // The writes were marked read-only to test permissions, so all fail. `Malformed` means a missing permission.
+            // These writes were sent as reads, so none executes. `Malformed` means that the permission check failed.
             if let Err(ClientError::Rejected(Rejection::Malformed)) = client.wait(ticket) {
                 return Err(Failure::general(format!(
                     "the target would refuse {}, and is unchanged: extend the rights of its user",
@@ -319,7 +319,7 @@ fn slot_error(slot: Slot, cause: impl Display) -> Failure {
 
 impl KeyWrite {
     /// Returns the commands that perform this write, to be executed in order in its database.
-    pub(super) fn commands(&self) -> Commands<'_> {
+    pub(super) fn commands(&self) -> EncodedCommandIter<'_> {
         let key = &self.key[..];
         Box::new(iter::once(match (&self.content, self.expiry_ms) {
             (KeyContent::Collection(value), expiry) => {

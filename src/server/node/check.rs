@@ -11,7 +11,7 @@ use sunstar_cli::{bool_flag, is_json, output_flag, table, value_flag};
 use super::joining;
 use crate::base::Micros;
 use crate::io::{CheckStatus, Finding, NodeConfig, check_machine};
-use crate::server::config::machine::Machine;
+use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, cpu_list, sources};
 
@@ -36,12 +36,14 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let machine = Machine::detect();
+    let machine = MachineResources::detect();
     let config = Config::from_layers(&sources::collect_layers(file, matches)?, &machine)?;
     config.load_security().map_err(Failure::usage)?;
     let node = match &config.membership {
         Membership::Initial(_) => config.node_config()?,
-        Membership::Joining(joining) => joining::provisional_config(&config, joining, None)?,
+        Membership::Joining(joining) => {
+            joining::config_for_preflight_checks(&config, joining, None)?
+        }
     };
     let duration = Micros::from_millis(*matches.get_one("measure-ms").expect("it has a default"));
     let (system_checks, disk) = check_machine(&node, duration);
@@ -53,7 +55,8 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     if is_json(matches) {
         println!("{}", json!({ "passed": passed, "checks": findings, "disk": disk }));
     } else {
-        print!("{}", table::render(&findings.iter().map(finding_row).collect::<Vec<_>>()));
+        let rows: Vec<_> = findings.iter().map(finding_row).collect();
+        print!("{}", table::render(&rows));
     }
     if matches.get_flag("save") {
         let disk =
@@ -63,7 +66,7 @@ pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode,
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn check_cpus(config: &NodeConfig, machine: &Machine) -> Finding {
+fn check_cpus(config: &NodeConfig, machine: &MachineResources) -> Finding {
     let (cores, cpuset) = (config.smp, &config.cpuset);
     let placement = if config.overprovisioned {
         format!("sharing CPUs {}", cpu_list::format(cpuset))
@@ -79,7 +82,7 @@ fn check_cpus(config: &NodeConfig, machine: &Machine) -> Finding {
     )
 }
 
-fn check_memory(config: &NodeConfig, machine: &Machine) -> Finding {
+fn check_memory(config: &NodeConfig, machine: &MachineResources) -> Finding {
     let (data, all) = (config.memory_bytes >> 20, machine.memory_bytes >> 20);
     let half = all / 2;
     Finding::ok("memory", format!("{data} MiB for data, of {all} MiB allowed")).warn_if(
@@ -99,7 +102,8 @@ mod tests {
 
     #[test]
     fn only_settings_above_cgroup_limits_cause_warnings() {
-        let machine = Machine { cpus: (0..8).collect(), cpu_quota: Some(2), memory_bytes: 4 << 30 };
+        let machine =
+            MachineResources { cpus: (0..8).collect(), cpu_quota: Some(2), memory_bytes: 4 << 30 };
         let grades = |file| {
             let mut layers = Layers::new();
             layers.add_file(Path::new("test.toml"), file).unwrap();

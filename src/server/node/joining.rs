@@ -24,7 +24,7 @@ use sunstar_remote::status;
 
 use crate::base::{ClusterId, ClusterVersion, NodeId};
 use crate::io::{self, GroupError, NodeConfig, PlacementOperation, PlacementView, StoredMap};
-use crate::placement::{NodeInfo, Reason, ShardMap};
+use crate::placement::{ChangeReason, NodeInfo, ShardMap};
 use crate::server::config::membership::JoinConfig;
 use crate::server::config::{ClusterInfo, Config};
 
@@ -53,7 +53,7 @@ pub(crate) fn join(config: &Config, joining: &JoinConfig) -> Result<NodeConfig, 
             Some(kept) if is_in_shard_map(&kept.map, &joining.node) => kept,
             kept => {
                 let cluster = kept.as_ref().map(|kept| kept.cluster);
-                io::run_preflight(&provisional_config(config, joining, cluster)?)
+                io::run_preflight(&config_for_preflight_checks(config, joining, cluster)?)
                     .map_err(Failure::general)?;
                 check_client_address(&config.settings.node, &joining.node)?;
                 JoinAttempt {
@@ -125,7 +125,7 @@ fn refresh_map(kept: StoredMap, joining: &JoinConfig) -> Result<StoredMap, Failu
 fn is_removed_after_epoch(epoch: u64, joining: &JoinConfig) -> bool {
     let operation = PlacementOperation::History { last: usize::MAX };
     let body = serde_json::to_string(&operation).expect("an operation is plain data");
-    let removal = Reason::RemoveNode(joining.node.id).to_string();
+    let removal = ChangeReason::RemoveNode(joining.node.id).to_string();
     post_json::<PlacementView>(&joining.seed_address, "/placement", &body, MAP_REFRESH_TIMEOUT)
         .is_ok_and(|view| view.history.iter().any(|it| it.epoch > epoch && it.what == removal))
 }
@@ -140,7 +140,7 @@ fn has_same_addresses(one: &NodeInfo, other: &NodeInfo) -> bool {
 }
 
 /// Builds a provisional configuration for the preflight checks that run before the node contacts the cluster.
-pub(super) fn provisional_config(
+pub(super) fn config_for_preflight_checks(
     config: &Config,
     joining: &JoinConfig,
     cluster: Option<ClusterId>,
@@ -224,7 +224,7 @@ impl JoinAttempt<'_> {
     fn request_add_node(&self) -> Result<PlacementView, AdminError> {
         let NodeInfo { id, client_address, peer_address } = self.config.node.clone();
         let zone = self.config.zone.clone();
-        let status = status::fetch_status(&self.config.seed_address, false)?;
+        let status = status::fetch_node_status(&self.config.seed_address, false)?;
         let accepts_memory =
             status.version().is_none_or(|it| it.rules().takes_memory_of_new_nodes());
         let memory = accepts_memory.then_some(self.memory_max);
@@ -270,8 +270,8 @@ impl JoinAttempt<'_> {
 
 /// Returns whether `node` is up, according to the node at the address `seed`.
 fn is_node_up(node: NodeId, seed: &str) -> Result<bool, Failure> {
-    let status =
-        status::fetch_status(seed, false).map_err(|error| Failure::unreachable(error.cause()))?;
+    let status = status::fetch_node_status(seed, false)
+        .map_err(|error| Failure::unreachable(error.cause()))?;
     let is_node = |json: &serde_json::Value| json["node"].as_u64() == Some(node.0);
     let is_up = |peer: &serde_json::Value| is_node(peer) && peer["up"].as_bool() == Some(true);
     Ok(is_node(&status.json) || status.peers().any(is_up))

@@ -8,7 +8,7 @@ use sunstar_cli::failure::Failure;
 
 use crate::acl::Digest;
 use crate::io::reset_default_user;
-use crate::server::config::machine::Machine;
+use crate::server::config::machine::MachineResources;
 use crate::server::config::{Config, sources};
 
 pub(crate) fn command() -> Command {
@@ -18,8 +18,8 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config =
-        &Config::from_layers(&sources::collect_layers(file, matches)?, &Machine::detect())?;
+    let layers = sources::collect_layers(file, matches)?;
+    let config = &Config::from_layers(&layers, &MachineResources::detect())?;
     let password = config.settings.password().map_err(Failure::usage)?;
     let password =
         password.ok_or_else(|| Failure::usage("name the new password with --password-file"))?;

@@ -11,7 +11,7 @@ use super::logging;
 use crate::base::{GroupId, NodeId};
 use crate::io::{OfflineNode, SurvivingReplica, VoterOverride};
 use crate::placement::{META, ShardMap, slots_text};
-use crate::server::config::machine::Machine;
+use crate::server::config::machine::MachineResources;
 use crate::server::config::{Config, sources};
 
 pub(crate) fn command() -> Command {
@@ -48,19 +48,20 @@ const CONFIRM_FLAG: &str = "i-understand-that-data-may-be-lost";
 
 /// Shows the state of this node's replicas and, if confirmed, makes `--voters` the only members of each group.
 pub(crate) fn run(file: Option<&Path>, matches: &ArgMatches) -> Result<ExitCode, Failure> {
-    let config =
-        &Config::from_layers(&sources::collect_layers(file, matches)?, &Machine::detect())?;
+    let layers = sources::collect_layers(file, matches)?;
+    let config = &Config::from_layers(&layers, &MachineResources::detect())?;
     _ = logging::init(&config.settings);
     let voters = matches.get_many::<NodeId>(VOTERS_FLAG).expect("required");
     let voters: Vec<NodeId> = voters.copied().collect();
     let node = OfflineNode::open(config.node_config()?).map_err(Failure::general)?;
     let local = node.surviving_replicas().map_err(Failure::general)?;
-    let voter_override = VoterOverride::new(&voters, &abandoned_groups(matches, &local)?, &local);
-    let survivors = selected_replicas(matches, local)?;
+    let voter_override =
+        VoterOverride::new(&voters, &parse_groups_to_abandon(matches, &local)?, &local);
+    let survivors = replicas_of_selected_groups(matches, local)?;
     for survivor in &survivors {
         println!("found {}", describe_replica(survivor));
     }
-    print_consequences(&survivors, node.map());
+    print_consequences(&survivors, node.shard_map());
     if !matches.get_flag(CONFIRM_FLAG) {
         return Err(Failure::usage(format!(
             "nothing was changed. This makes {} the only voters of the groups above. What the other \
@@ -99,7 +100,7 @@ fn print_consequences(survivors: &[SurvivingReplica], map: &ShardMap) {
         let slots = slots_text(slots.iter().map(|slot| (slot.number(), slot.number())));
         println!("{group}: slots that may have lost data: {slots}");
     }
-    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.will_be_reconciled());
+    let (newer, older): (Vec<_>, Vec<_>) = groups().partition(|it| it.will_reconcile_slot_owners());
     if !newer.is_empty() {
         println!(
             "Slots that moved without this node's knowledge may have lost data too. Recovered groups \
@@ -107,7 +108,7 @@ fn print_consequences(survivors: &[SurvivingReplica], map: &ShardMap) {
              owner. `sunstar ctl epochs` then lists all slots that may have lost data."
         );
     }
-    for SurvivingReplica { group, version, .. } in older {
+    for SurvivingReplica { group, cluster_version: version, .. } in older {
         println!(
             "warning: the log of {group} ends in cluster version {version}, and slots are reconciled \
              only from version 4 on. If this node missed a move, a slot may have two owners or none. \
@@ -117,7 +118,7 @@ fn print_consequences(survivors: &[SurvivingReplica], map: &ShardMap) {
     }
 }
 
-fn abandoned_groups(
+fn parse_groups_to_abandon(
     matches: &ArgMatches,
     local: &[SurvivingReplica],
 ) -> Result<Vec<GroupId>, Failure> {
@@ -139,7 +140,7 @@ fn abandoned_groups(
 }
 
 /// Returns the replicas of the groups in `--group`, including all lanes (Raft logs) of a multi-leader group.
-fn selected_replicas(
+fn replicas_of_selected_groups(
     matches: &ArgMatches,
     survivors: Vec<SurvivingReplica>,
 ) -> Result<Vec<SurvivingReplica>, Failure> {

@@ -10,7 +10,7 @@ use super::logging::SetLogFilter;
 use crate::client::Access;
 use crate::io::{Reload, Security, UnappliedSetting};
 use crate::server::config::layers::Layers;
-use crate::server::config::machine::Machine;
+use crate::server::config::machine::MachineResources;
 use crate::server::config::{Config, sources};
 use crate::tls::NodeFiles;
 
@@ -18,7 +18,7 @@ pub(super) struct ConfigSources {
     pub file: Option<PathBuf>,
     pub flags: ArgMatches,
     /// The CPUs and memory that the node found when it started.
-    pub machine: Machine,
+    pub machine_resources: MachineResources,
 }
 
 /// The largest file that is watched for changes. Larger files are rejected when loaded anyway.
@@ -64,8 +64,8 @@ impl SettingsReloader {
         Ok((running, security, access))
     }
 
-    /// Rejects a switch between standard and nonstandard certificates. A node validates peers by its own certificate's
-    /// form, so a rolling switch would partition the cluster at the next reconnect.
+    /// Rejects a switch to or from a nonstandard certificate (server-only, or without `subjectAltName`). Only a node that
+    /// has one accepts one from its peers, so a rolling switch would partition the cluster at the next reconnect.
     fn check_cert_compatible(&self, config: &Config, newer: &Security) -> Result<(), String> {
         let forms = self.security.tls.as_ref().zip(newer.tls.as_ref());
         let changes = forms.is_some_and(|(old, new)| old.nonstandard_cert != new.nonstandard_cert);
@@ -74,10 +74,10 @@ impl SettingsReloader {
                         so nodes would refuse each other: set tls.lenient_peers on all nodes first"
                 .to_owned());
         }
-        // Check the certificate's host names even on a single initial node, as other nodes may have joined since.
+        // Check the certificate's host names even if this node began as a single-node cluster: others may have joined.
         if let Some((old, new)) = forms
-            && old.covers_node_addresses
-            && !(new.covers_node_addresses || new.nonstandard_cert)
+            && old.cert_names_own_addresses
+            && !(new.cert_names_own_addresses || new.nonstandard_cert)
             && let Some(warning) = &new.warning
         {
             return Err(format!(
@@ -93,23 +93,24 @@ impl SettingsReloader {
             let reason = "it takes effect at the next start: restart the node".to_owned();
             UnappliedSetting { setting: setting.name, reason }
         });
-        let overridden = self.startup_layers.overridden_settings(newer).map(|(setting, origin)| {
+        let overridden = self.startup_layers.overridden_settings(newer);
+        let overridden = overridden.map(|(setting, origin)| {
             let reason = format!("the {origin} overrides the file: restart the node without it");
             UnappliedSetting { setting, reason }
         });
         // Only a removed password is detected here. Core 0, which holds the user table, detects a changed one.
         let is_password_gone = self.security.auth_policy.initial_password.is_some()
             && security.auth_policy.initial_password.is_none();
-        let password = is_password_gone.then(UnappliedSetting::password_ignored);
+        let password = is_password_gone.then(UnappliedSetting::password_ignored_notice);
         fixed.chain(overridden).chain(password).collect()
     }
 }
 
 impl Reload for SettingsReloader {
     fn reload(&mut self) -> Result<(Security, Vec<UnappliedSetting>), String> {
-        let ConfigSources { file, flags, machine } = &self.sources;
+        let ConfigSources { file, flags, machine_resources } = &self.sources;
         let newer = sources::collect_layers(file.as_deref(), flags).map_err(|it| it.to_string())?;
-        let config = Config::from_layers(&newer, machine).map_err(|it| it.to_string())?;
+        let config = Config::from_layers(&newer, machine_resources).map_err(|it| it.to_string())?;
         let watch = FileWatch::new(config.settings.tls_files().as_ref());
         let password_watch = FileWatch::from_paths(&config.settings.password_file);
         let (security, _) = config.load_security()?;

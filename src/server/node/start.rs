@@ -12,8 +12,8 @@ use sunstar_remote::connection;
 
 use super::reloading::{ConfigSources, SettingsReloader};
 use super::{joining, logging};
-use crate::io::{self, Archiver, Exporter, NodeConfig, Reloader, RunError};
-use crate::server::config::machine::Machine;
+use crate::io::{self, Exporter, NodeConfig, OpenStoresFn, Reloader, RunError};
+use crate::server::config::machine::MachineResources;
 use crate::server::config::membership::Membership;
 use crate::server::config::{Config, sources};
 
@@ -40,18 +40,18 @@ pub(crate) fn run(
     file: Option<PathBuf>,
     matches: &ArgMatches,
     rdb_exporter: Exporter,
-    archiver: Archiver,
+    archiver: OpenStoresFn,
 ) -> Result<ExitCode, Failure> {
-    let machine = Machine::detect();
+    let machine_resources = MachineResources::detect();
     let layers = sources::collect_layers(file.as_deref(), matches)?;
-    let config = Config::from_layers(&layers, &machine)?;
+    let config = Config::from_layers(&layers, &machine_resources)?;
     // No other thread exists yet, so all threads inherit this CPU affinity.
-    machine.set_affinity(&config.settings.node.cpuset).map_err(Failure::general)?;
+    machine_resources.set_affinity(&config.settings.node.cpuset).map_err(Failure::general)?;
     if let Some(&parent) = matches.get_one::<i32>(EXIT_WITH_PARENT) {
         exit_with_parent(parent).map_err(Failure::general)?;
     }
     let refilter = logging::init(&config.settings);
-    let sources = ConfigSources { file, flags: matches.clone(), machine };
+    let sources = ConfigSources { file, flags: matches.clone(), machine_resources };
     let (running, security, access) =
         SettingsReloader::start(sources, layers, config.clone(), refilter)
             .map_err(Failure::usage)?;

@@ -7,7 +7,7 @@ use sunstar_client::Options;
 use sunstar_client::blocking::{Client, ConnectError};
 
 use super::cluster_id;
-use super::connection::security;
+use super::connection::auth_and_tls;
 
 const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 by default)";
 
@@ -16,8 +16,9 @@ const WRONG_PORT_HINT: &str = "--target takes a node's --client-addr (port 7400 
 /// # Errors
 /// If every address speaks another protocol, or the nodes refuse the client.
 pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
-    let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
-    match Client::connect_with(addresses, options, security()) {
+    let options =
+        Options { operation_timeout: ports::WRONG_PROTOCOL_PROBE_DELAY, ..Options::default() };
+    match Client::connect_with(addresses, options, auth_and_tls()) {
         Err(ConnectError::Unreachable { .. }) => {}
         outcome => return outcome.map(drop).map_err(Failure::unreachable),
     }
@@ -32,11 +33,12 @@ pub fn check_targets(addresses: &[String]) -> Result<(), Failure> {
 /// If different clusters answer, or none.
 pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
     let identify = |address: &str| {
-        let options = Options { operation_timeout: ports::PROBE_DELAY, ..Options::default() };
-        Some(Client::connect_with(&[address], options, security()).ok()?.cluster())
+        let options =
+            Options { operation_timeout: ports::WRONG_PROTOCOL_PROBE_DELAY, ..Options::default() };
+        Some(Client::connect_with(&[address], options, auth_and_tls()).ok()?.cluster())
     };
     match cluster_id::common_cluster_id(addresses, identify) {
-        Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), security())
+        Ok(ClusterId(0)) => Client::connect_with(addresses, Options::default(), auth_and_tls())
             .map(|client| client.cluster())
             .map_err(Failure::unreachable),
         found => found.map_err(|cause| Failure::general(format!("{cause}; check --target"))),
@@ -48,7 +50,7 @@ pub fn fetch_cluster_id(addresses: &[String]) -> Result<ClusterId, Failure> {
 /// # Errors
 /// If every address speaks another protocol.
 pub fn check_protocol(addresses: &[String]) -> Result<(), Failure> {
-    let wrong = ports::describe_wrong_ports(addresses, false, security());
+    let wrong = ports::describe_wrong_ports(addresses, false, auth_and_tls());
     wrong.map_or(Ok(()), |wrong| {
         Err(Failure::unreachable(format!("wrong port: {wrong}; {WRONG_PORT_HINT}")))
     })

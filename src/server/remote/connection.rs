@@ -17,7 +17,7 @@ pub fn set_auth_and_tls(access: Access) {
 }
 
 /// Returns the credentials and TLS settings set by `set_auth_and_tls`, or the defaults.
-pub fn security() -> &'static Access {
+pub fn auth_and_tls() -> &'static Access {
     AUTH_AND_TLS.get_or_init(Access::default)
 }
 
@@ -26,5 +26,5 @@ pub fn security() -> &'static Access {
 /// # Errors
 /// If the connection is not accepted within `timeout`.
 pub fn connect(address: &str, timeout: Duration) -> io::Result<Box<dyn Stream>> {
-    ports::connect(address, security(), timeout)
+    ports::connect(address, auth_and_tls(), timeout)
 }

@@ -21,7 +21,7 @@ use sunstar_base::ClusterId;
 use sunstar_client::Credentials;
 use sunstar_tls::{Stream, explain};
 
-use super::connection::{connect, security};
+use super::connection::{auth_and_tls, connect};
 
 /// An HTTP response.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ fn send_request(
     body: &str,
 ) -> io::Result<ResponseWithClusterId> {
     let mut request = request.header(HOST, address).header(CONNECTION, "close");
-    if let Some((user, password)) = security().credentials.as_ref().map(Credentials::parts) {
+    if let Some((user, password)) = auth_and_tls().credentials.as_ref().map(Credentials::parts) {
         let login = BASE64_STANDARD.encode([user, password].join(&b':'));
         request = request.header(AUTHORIZATION, format!("Basic {login}"));
     }

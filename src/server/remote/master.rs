@@ -49,7 +49,7 @@ pub struct MasterClient {
     /// The ID of the first cluster that responded, or zero. Nodes of other clusters are then treated as unresponsive.
     cluster_id: Cell<ClusterId>,
     /// Whether all addresses have been probed without finding two different clusters.
-    is_single_cluster: Cell<bool>,
+    single_cluster_verified: Cell<bool>,
 }
 
 impl MasterClient {
@@ -60,8 +60,8 @@ impl MasterClient {
     }
 
     fn new(addresses: Vec<String>) -> Self {
-        let (unresponsive_addresses, cluster_id, is_single_cluster) = Default::default();
-        Self { addresses, unresponsive_addresses, cluster_id, is_single_cluster }
+        let (unresponsive_addresses, cluster_id, single_cluster_verified) = Default::default();
+        Self { addresses, unresponsive_addresses, cluster_id, single_cluster_verified }
     }
 
     /// Returns the cluster's ID, for verifying connections to its other ports.
@@ -217,8 +217,8 @@ impl MasterClient {
     ///
     /// # Errors
     /// If no node responds.
-    pub fn liveness(&self) -> Result<Vec<(u64, bool)>, AdminError> {
-        let fetch = |address: &str| status::fetch_status(address, false);
+    pub fn fetch_node_liveness(&self) -> Result<Vec<(u64, bool)>, AdminError> {
+        let fetch = |address: &str| status::fetch_node_status(address, false);
         let status = self.try_each_node(fetch, AdminError::is_no_response)?;
         let peer = |peer: &Value| Some((peer["node"].as_u64()?, peer["up"].as_bool()?));
         let own_entry = status.json["node"].as_u64().map(|node| (node, true));
@@ -277,12 +277,12 @@ impl MasterClient {
             Ok((response, named)) => (response.code == 200, named),
             Err(_) => (false, http::get_with_cluster_id(address, "/livez", PROBE_TIMEOUT)?.1),
         };
-        self.pin_cluster(named.unwrap_or_default()).map_err(io::Error::other)?;
+        self.check_same_cluster_id(named.unwrap_or_default()).map_err(io::Error::other)?;
         Ok(is_ready)
     }
 
     /// Remembers the first cluster ID found, and fails for any other. Zero means unknown and is ignored.
-    fn pin_cluster(&self, found: ClusterId) -> Result<(), String> {
+    fn check_same_cluster_id(&self, found: ClusterId) -> Result<(), String> {
         match self.cluster_id.get() {
             _ if found == ClusterId(0) => {}
             expected if expected.accepts(found) => self.cluster_id.set(found),
@@ -296,15 +296,15 @@ impl MasterClient {
 
     /// Fails if the addresses belong to different clusters. Otherwise a change would go to the one listed first.
     fn check_single_cluster(&self) -> Result<(), AdminError> {
-        if self.addresses.len() < 2 || self.is_single_cluster.get() {
+        if self.addresses.len() < 2 || self.single_cluster_verified.get() {
             return Ok(());
         }
         let found = cluster_id::common_cluster_id(&self.addresses, cluster_id::query_cluster_id);
-        found.and_then(|it| self.pin_cluster(it)).map_err(|message| {
+        found.and_then(|it| self.check_same_cluster_id(it)).map_err(|message| {
             let remedy = "name only one cluster's nodes in --admin-addr".to_owned();
             AdminError::Refused(GroupRefusal { reason: GroupError::Refused, message, remedy })
         })?;
-        self.is_single_cluster.set(true);
+        self.single_cluster_verified.set(true);
         Ok(())
     }
 }
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     /// Responds to every request with `answer` until a connection sends nothing. Returns the number of requests.
-    fn serve(listener: &TcpListener, answer: &str) -> usize {
+    fn mock_server(listener: &TcpListener, answer: &str) -> usize {
         let mut requests = 0;
         for stream in listener.incoming().map(Result::unwrap) {
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
@@ -359,8 +359,8 @@ mod tests {
         let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
         let master = MasterClient::new(addresses);
         let (asked, requests) = std::thread::scope(|scope| {
-            let silent = scope.spawn(|| serve(&listeners[0], ""));
-            scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\n\r\n"));
+            let silent = scope.spawn(|| mock_server(&listeners[0], ""));
+            scope.spawn(|| mock_server(&listeners[1], "HTTP/1.1 200 OK\r\n\r\n"));
             let asked =
                 [(); 3].map(|()| master.try_each_node(|it| Ok(it.to_owned()), |_| false).ok());
             master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
@@ -375,9 +375,11 @@ mod tests {
         let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
         let master = MasterClient::new(addresses);
+        let unavailable = "HTTP/1.1 503 No\r\nSunstar-Cluster: c1\r\n\r\n";
+        let other_cluster = "HTTP/1.1 200 OK\r\nSunstar-Cluster: c2\r\n\r\n";
         let asked = std::thread::scope(|scope| {
-            scope.spawn(|| serve(&listeners[0], "HTTP/1.1 503 No\r\nSunstar-Cluster: c1\r\n\r\n"));
-            scope.spawn(|| serve(&listeners[1], "HTTP/1.1 200 OK\r\nSunstar-Cluster: c2\r\n\r\n"));
+            scope.spawn(|| mock_server(&listeners[0], unavailable));
+            scope.spawn(|| mock_server(&listeners[1], other_cluster));
             let asked = master.try_each_node(|it| Ok(it.to_owned()), |_| false).ok();
             master.addresses.iter().for_each(|address| drop(TcpStream::connect(address)));
             asked

@@ -32,7 +32,7 @@ impl NodeStatus {
 ///
 /// # Errors
 /// If the node is silent or starting. The cause names the address.
-pub fn fetch_status(address: &str, with_hash: bool) -> Result<NodeStatus, AdminError> {
+pub fn fetch_node_status(address: &str, with_hash: bool) -> Result<NodeStatus, AdminError> {
     let path = if with_hash { "/status?hash=1" } else { "/status" };
     let fail = |cause: String| AdminError::NoResponse(format!("{address}: {cause}"));
     let get = |path| http::get(address, path, REQUEST_TIMEOUT).map_err(|it| fail(it.to_string()));

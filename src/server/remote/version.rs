@@ -46,7 +46,7 @@ fn detect_version(
             return Ok(ClusterVersion::SECOND);
         }
     }
-    // The hash tag sends all test commands to the same group, since groups adopt a cluster version one by one.
+    // `{k}` sends this probe to the same group as the others. Mid-upgrade, groups may be at different versions.
     let long_key = [&b"k{k}"[..], &vec![b'k'; KEY_MAX]].concat();
     Ok(if is_refused(&[b"EXISTS", &long_key])? {
         ClusterVersion::THIRD
@@ -66,8 +66,8 @@ pub fn probe_backup_formats(client: &mut Client) -> Result<ClusterVersion, Failu
     if !version.rules().loads_piece_format_5() {
         return Ok(version);
     }
-    // Test for chunk format 6 with a chunk that holds only that number. Every version rejects it, so nothing changes.
-    // Version 5 rejects the number itself, with an error text that is fixed because replies are replicated state.
+    // Probe for backup format 6 by loading a chunk that holds only the format number. Every cluster rejects that, so no
+    // data changes. Cluster version 5 is recognized by its error text, which is replicated and so never changes.
     let call = &call_of([&b"LOADSLOT"[..], b"0", &6_u16.to_le_bytes()]);
     let probe = Command::CallSlot { slot: Slot::of_key(b"k"), call, reads: false };
     Ok(match run_probe(client, probe)? {

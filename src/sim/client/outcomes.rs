@@ -3,8 +3,8 @@
 use sunstar_base::{Micros, Time};
 use sunstar_client::{Completion, Doubt, Outcome, Reply};
 
-use super::{Client, Records};
-use crate::limit_trials::TrialOutcome;
+use super::{Client, CommandHistory};
+use crate::limit_trials::LimitTestOutcome;
 use crate::redis_calls::{ExactlyOnceRetry, RequestPurpose};
 use crate::run_report::Failure;
 use crate::world::World;
@@ -14,7 +14,7 @@ impl Client {
     pub(super) fn take_outcomes(
         &mut self,
         world: &World,
-        records: &mut Records,
+        records: &mut CommandHistory,
     ) -> Result<bool, Failure> {
         let (now, mut any) = (world.now(), false);
         while let Some(completion) = self.protocol.poll_completion() {
@@ -22,8 +22,8 @@ impl Client {
             let ticket = completion.ticket;
             if let Some(purpose) = self.unrecorded_requests.remove(&ticket) {
                 if let RequestPurpose::LimitTest(sequence) = purpose {
-                    self.trial_outcomes
-                        .push((sequence, TrialOutcome::from_outcome(&completion.outcome)));
+                    self.limit_test_outcomes
+                        .push((sequence, LimitTestOutcome::from_outcome(&completion.outcome)));
                     continue;
                 }
                 let token = check_unrecorded_reply(self.id, &purpose, &completion, now)?;

@@ -38,7 +38,7 @@ pub(super) struct UnreadableBlock;
 
 impl FileContents {
     /// A durable file of zeros.
-    pub(super) fn zeroes(length: u64) -> Self {
+    pub(super) fn zero_filled(length: u64) -> Self {
         Self { length, durable_length: length, ..Self::default() }
     }
 
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn reads_return_written_data_and_zeros_elsewhere() {
-        let mut file = FileContents::zeroes(4 * BLOCK as u64);
+        let mut file = FileContents::zero_filled(4 * BLOCK as u64);
         let at = 2 * BLOCK as u64 - 100;
         file.write(at, &TEST_DATA);
         let read = file.read(at - 1..at + 1 + TEST_DATA.len() as u64).expect("readable");
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn an_unreadable_block_is_readable_once_it_was_written() {
-        let mut file = FileContents::zeroes(2 * BLOCK as u64);
+        let mut file = FileContents::zero_filled(2 * BLOCK as u64);
         file.make_unreadable(1);
         file.read(0..BLOCK as u64).expect("the other one");
         assert_eq!(file.read_all(), Err(UnreadableBlock));

@@ -21,7 +21,7 @@ pub enum WriteFault {
 
 impl WriteFault {
     /// Whether the process sees the write as successful.
-    pub(super) fn is_silent(self) -> bool {
+    pub(super) fn appears_successful(self) -> bool {
         self != Self::Failed
     }
 }
@@ -43,8 +43,8 @@ const MISDIRECTED_WRITE_TRIES: u32 = 16;
 const SUPERBLOCK_DAMAGE_ONE_IN: u32 = 32;
 
 impl Disk {
-    /// Queues a fault for the core's next log write that has none yet. Returns `false` instead if the core has not
-    /// written anything, since it may never write.
+    /// Makes one of the core's upcoming log writes fail, after any faults already queued. Does nothing and returns
+    /// `false` if the core has never written, since the fault might never trigger.
     pub fn fail_write(&mut self, core: CoreId, fault: WriteFault) -> bool {
         let files = self.core_mut(core);
         let writes = !files.segments.list().is_empty();
@@ -61,7 +61,7 @@ impl Disk {
             let file = FileName::Superblock;
             return self.root_dir.open(file).map(|_| FilePosition { core: None, file, offset });
         }
-        let cores = self.dir_layouts.get(&self.current_layout)?;
+        let cores = self.dir_layouts.get(&self.current_dir_layout)?;
         let which = self.random.usize(0..cores.len());
         let core = CoreId(u16::try_from(which).expect("cores are numbered by u16"));
         let volume = &cores[which].volume;
@@ -95,8 +95,8 @@ impl Disk {
         true
     }
 
-    /// Undoes the corruption of the remaining snapshots. A node needs no snapshot while its log reaches back far
-    /// enough, so old damage could otherwise surface later, when other nodes are damaged too.
+    /// Undoes the corruption of the remaining snapshots. A node does not need a snapshot while its log has the same
+    /// entries, so the damage could otherwise stay hidden until other nodes are damaged too.
     pub fn repair_snapshots(&mut self) {
         for core in self.cores_mut() {
             for (file, at, mask) in std::mem::take(&mut core.corrupt_snapshots) {
@@ -123,7 +123,7 @@ impl Disk {
     /// # Panics
     /// If a process runs.
     pub fn wipe_core(&mut self, core: CoreId) {
-        assert!(self.in_flight.is_empty(), "a process writes to it");
+        assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         let files = self.core_mut(core);
         files.volume = Volume::default();
         // Clear the records of corrupted snapshots, because new files will reuse their file IDs.
@@ -139,11 +139,11 @@ impl Disk {
     ) -> DiskOutput {
         let LogWrite { segment, offset, ref bytes, .. } = *write;
         match fault {
-            None => self.file_of(core, segment).write_durably(offset, bytes),
+            None => self.segment_file_mut(core, segment).write_durably(offset, bytes),
             Some(WriteFault::Lost) => self.record_missing_write(core, write),
             Some(WriteFault::Misdirected) => {
                 if let Some((segment, offset)) = self.misdirect_target(core, write) {
-                    self.file_of(core, segment).write_durably(offset, bytes);
+                    self.segment_file_mut(core, segment).write_durably(offset, bytes);
                 }
                 self.record_missing_write(core, write);
             }
@@ -159,10 +159,10 @@ impl Disk {
     /// would be undetectable.
     fn misdirect_target(&mut self, core: CoreId, write: &LogWrite) -> Option<(SegmentId, u64)> {
         if !self.core(core).missing_writes.is_empty() {
-            // The log's tail cannot be located while earlier writes are missing.
+            // A misdirected write must not hit the log's tail, which cannot be located while earlier writes are missing.
             return None;
         }
-        let tail = self.core(core).log_tail();
+        let tail = self.core(core).locate_log_tail();
         let open = self.core(core).segments.list();
         let length = write.bytes.len() as u64;
         let last = (self.segment_bytes - length) / BLOCK as u64;

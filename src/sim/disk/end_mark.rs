@@ -1,4 +1,4 @@
-//! Simulates the marker file that records the durable end of each core's log, and the tail loss that only it reveals.
+//! Simulates the file that records where each core's log ends, and losses of the last writes that only it can detect.
 
 use sunstar_base::{CoreId, Time};
 use sunstar_wal::{BLOCK, BatchNumber, EndMark, EndMarkWrite, LogConfig, LogView, SegmentView};
@@ -12,12 +12,12 @@ use super::{CoreFiles, Disk, Operation};
 const LOST_BATCHES_MAX: u64 = 64;
 
 impl Disk {
-    /// Starts updating the file that records a core's last durable log batch to `end`, if an update is due. Call at
+    /// Starts writing `end`, the core's last durable log batch, to its end marker file if an update is due. Call at
     /// each tick; no completion is reported.
     pub fn advance_end_mark(&mut self, now: Time, core: CoreId, end: BatchNumber) {
         let mark = self.core_mut(core).end_mark.as_mut();
-        if let Some(write) = mark.and_then(|mark| mark.poll(now, end)) {
-            let took = self.speed.write(write.bytes.len(), false, &mut self.random);
+        if let Some(write) = mark.and_then(|mark| mark.next_write_if_due(now, end)) {
+            let took = self.speed.write_time(write.bytes.len(), false, &mut self.random);
             self.schedule_operation(now + took, core, Operation::WriteEndMark(write));
         }
     }
@@ -28,7 +28,7 @@ impl Disk {
     /// # Panics
     /// If a process runs.
     pub fn lose_log_tail(&mut self) -> bool {
-        assert!(self.in_flight.is_empty(), "a process writes to it");
+        assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         let Ok(Some(superblock)) = self.superblock() else { return false };
         let Some(cores) = self.dir_layouts.get_mut(&superblock.generation) else { return false };
         let mut is_lost = false;
@@ -44,7 +44,7 @@ impl CoreFiles {
     /// Opens the log's end marker file, or creates it durably.
     pub(super) fn open_end_mark(&mut self, config: LogConfig) {
         if self.volume.open(FileName::EndMark).is_none() {
-            self.volume.create(FileName::EndMark.final_entry(), FileContents::default());
+            self.volume.create(FileName::EndMark.final_dir_entry(), FileContents::default());
             self.volume.sync();
         }
         self.end_mark = Some(read_end_mark(&self.volume, config));
@@ -70,7 +70,8 @@ fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rn
         let bytes = volume.file(file).read_all().unwrap_or_default();
         view.push(SegmentView::parse(segment, &bytes));
     }
-    // Keep one batch that records the log's current start, because older segments may have been overwritten.
+    // Spare the first batch that records where the log now starts. Otherwise recovery would look for older segments,
+    // which may have been overwritten.
     let start = view.log_start();
     let numbers = || view.batches().filter(|it| it.1.log_start == start).map(|it| it.1.number);
     let Some(kept) = numbers().min() else { return false };
@@ -81,7 +82,7 @@ fn zero_tail(volume: &mut Volume, marked: BatchNumber, random: &mut fastrand::Rn
         let takes_header = batch.offset == BLOCK as u64 && random.bool();
         let from = if takes_header { 0 } else { batch.offset };
         let file = volume.open(FileName::Segment(segment)).expect("just listed");
-        for offset in (from..batch.offset + batch.bytes).step_by(BLOCK) {
+        for offset in (from..batch.offset + batch.disk_bytes).step_by(BLOCK) {
             volume.file_mut(file).write_durably(offset, &[0; BLOCK]);
         }
     }

@@ -4,7 +4,7 @@
 
 use sunstar_base::{CoreId, Micros, Time};
 use sunstar_placement::ShardMap;
-use sunstar_reactor::MapWrite;
+use sunstar_reactor::ShardMapWrite;
 use sunstar_reactor::map_bytes::decode_map;
 
 use super::startup::OpenError;
@@ -17,12 +17,12 @@ const RETRY_DELAY: Micros = Micros::from_millis(300);
 pub(super) struct MapWriter {
     is_writing: bool,
     /// The newest map that is waiting to be written.
-    pending_write: Option<MapWrite>,
+    pending_write: Option<ShardMapWrite>,
 }
 
 impl Disk {
     /// Queues a write that replaces the stored shard map. `MapWritten` follows, unless a newer map supersedes it first.
-    pub fn write_map(&mut self, now: Time, write: MapWrite) {
+    pub fn write_map(&mut self, now: Time, write: ShardMapWrite) {
         self.map_writer.pending_write = Some(write);
         self.start_map_write(now);
     }
@@ -37,7 +37,11 @@ impl Disk {
     }
 
     /// Completes a map write durably, or schedules a retry if the disk is full.
-    pub(super) fn complete_map_write(&mut self, now: Time, write: MapWrite) -> Option<DiskOutput> {
+    pub(super) fn complete_map_write(
+        &mut self,
+        now: Time,
+        write: ShardMapWrite,
+    ) -> Option<DiskOutput> {
         if self.is_full {
             let write = self.map_writer.pending_write.take().unwrap_or(write);
             self.schedule_operation(now + RETRY_DELAY, CoreId(0), Operation::WriteMap(write));
@@ -51,7 +55,7 @@ impl Disk {
     }
 
     /// Simulates a crash during a map write. The file may or may not have been renamed, and the rename is not durable.
-    pub(super) fn interrupt_map_write(&mut self, write: &MapWrite) {
+    pub(super) fn crash_during_map_write(&mut self, write: &ShardMapWrite) {
         if !self.is_full && self.random.bool() {
             self.write_root_file(FileName::Map, &write.bytes);
         }
@@ -78,13 +82,13 @@ mod tests {
     use super::*;
     use crate::disk::tests::{blank_disk, open_settings};
 
-    fn map_write(epoch: u64) -> MapWrite {
-        let mut map = open_settings().map.clone();
+    fn map_write(epoch: u64) -> ShardMapWrite {
+        let mut map = open_settings().fallback_map.clone();
         map.epoch = epoch;
-        MapWrite { epoch, bytes: encode_map(&map) }
+        ShardMapWrite { epoch, bytes: encode_map(&map) }
     }
 
-    fn start_disk(disk: &mut Disk) -> u64 {
+    fn start_and_read_map_epoch(disk: &mut Disk) -> u64 {
         disk.start(&open_settings()).expect("undamaged").map.epoch
     }
 
@@ -102,7 +106,7 @@ mod tests {
         let mut kept: BTreeMap<(bool, u64), u32> = BTreeMap::new();
         for seed in 0..100 {
             let mut disk = blank_disk(seed);
-            assert_eq!(start_disk(&mut disk), 1, "a blank disk keeps none");
+            assert_eq!(start_and_read_map_epoch(&mut disk), 1, "a blank disk keeps none");
             disk.write_map(Time(0), map_write(2));
             assert_eq!(poll_until(&mut disk, Time(1_000_000)), [DiskOutput::MapWritten(2)]);
             for epoch in 3..6 {
@@ -114,7 +118,7 @@ mod tests {
             } else {
                 disk.crash_process();
             }
-            *kept.entry((loses_power, start_disk(&mut disk))).or_default() += 1;
+            *kept.entry((loses_power, start_and_read_map_epoch(&mut disk))).or_default() += 1;
         }
         let outcomes: Vec<(bool, u64)> = kept.keys().copied().collect();
         assert_eq!(outcomes, [(false, 2), (false, 3), (true, 2), (true, 3)], "{kept:?}");
@@ -123,7 +127,7 @@ mod tests {
     #[test]
     fn only_the_newest_pending_map_is_written_once_space_is_free() {
         let mut disk = blank_disk(1);
-        start_disk(&mut disk);
+        start_and_read_map_epoch(&mut disk);
         for epoch in 2..6 {
             disk.write_map(Time(0), map_write(epoch));
         }
@@ -137,9 +141,9 @@ mod tests {
         disk.set_full(false);
         assert_eq!(poll_until(&mut disk, Time(5_000_000)), [DiskOutput::MapWritten(8)]);
         disk.lose_power();
-        assert_eq!(start_disk(&mut disk), 8);
+        assert_eq!(start_and_read_map_epoch(&mut disk), 8);
         disk.crash_process();
         disk.wipe();
-        assert_eq!(start_disk(&mut disk), 1);
+        assert_eq!(start_and_read_map_epoch(&mut disk), 1);
     }
 }

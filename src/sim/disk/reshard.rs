@@ -17,7 +17,7 @@ use super::{CoreFiles, Disk};
 /// The groups and snapshots that one core gets when the node's data is redistributed over its cores.
 #[derive(Default)]
 struct ReshardedCore {
-    groups: BTreeMap<GroupId, RecoveredGroup>,
+    recovered_groups: BTreeMap<GroupId, RecoveredGroup>,
     snapshots: Vec<(FileName, FileContents)>,
 }
 
@@ -31,17 +31,17 @@ impl Disk {
         settings: &OpenSettings<'_>,
         superblock: Superblock,
     ) -> Result<Superblock, OpenError> {
-        let OpenSettings { cores: smp, segment_bytes, .. } = *settings;
-        if (superblock.core_count, superblock.segment_bytes) == (smp, segment_bytes) {
+        let OpenSettings { cores: core_count, segment_bytes, .. } = *settings;
+        if (superblock.core_count, superblock.segment_bytes) == (core_count, segment_bytes) {
             return Ok(superblock);
         }
         if self.is_full {
             return Err(OpenError::NoSpace);
         }
         let homes = self.plan_reshard(settings, &superblock)?;
-        let (generation, log_seed) = (superblock.generation + 1, self.random.u64(1..));
+        let (generation, segment_salt_seed) = (superblock.generation + 1, self.random.u64(1..));
         let next =
-            Superblock { core_count: smp, segment_bytes, generation, log_seed, ..superblock };
+            Superblock { core_count, segment_bytes, generation, segment_salt_seed, ..superblock };
         // Pick the crash point, if any: while writing the new layout, before the superblock switch, or after it.
         let dies_at = settings.crashes_in_reshard.then(|| self.random.usize(0..homes.len() + 2));
         let mut cores = Vec::new();
@@ -73,17 +73,17 @@ impl Disk {
     ) -> Result<Vec<ReshardedCore>, OpenError> {
         let mut homes: Vec<ReshardedCore> =
             (0..settings.cores).map(|_| ReshardedCore::default()).collect();
-        let home = |group| usize::from(ShardMap::home_core(group, settings.cores).0);
+        let home = |group| usize::from(ShardMap::core_of_group(group, settings.cores).0);
         for (core, files) in (0..superblock.core_count).map(CoreId).zip(self.cores()) {
             let config = superblock.log_config(core);
             let log = read_log(core, &files.volume, config, PayloadBudget::default())?;
             // Ignore data of groups that belong to another core, because it was never in use.
             let is_ours =
-                |group: GroupId| ShardMap::home_core(group, superblock.core_count) == core;
+                |group: GroupId| ShardMap::core_of_group(group, superblock.core_count) == core;
             let newest: VecMap<GroupId, Index> = snapshots_in(&files.volume).into_iter().collect();
             let mut groups = log.groups;
-            if log.has_unknown_loss {
-                for info in settings.map.all_groups() {
+            if log.has_lost_unknown_batches {
+                for info in settings.fallback_map.all_groups() {
                     let here =
                         newest.contains_key(&info.id) || info.founders.contains(&settings.node);
                     let unrecorded = || RecoveredGroup::with_votes_lost(here);
@@ -91,7 +91,7 @@ impl Disk {
                 }
             }
             for (group, group_log) in groups.into_iter().filter(|it| is_ours(it.0)) {
-                homes[home(group)].groups.insert(group, group_log);
+                homes[home(group)].recovered_groups.insert(group, group_log);
             }
             for (group, index) in newest.into_iter().filter(|it| is_ours(it.0)) {
                 let name = FileName::Snapshot(group, index);
@@ -107,11 +107,11 @@ impl ReshardedCore {
     /// Writes the core's new directory durably.
     fn write(self, config: LogConfig) -> Volume {
         let mut volume = Volume::default();
-        for step in LogBuilder::new(config, self.groups) {
+        for step in LogBuilder::new(config, self.recovered_groups) {
             match step {
                 BuildStep::CreateSegment(segment) => {
-                    let name = FileName::Segment(segment).final_entry();
-                    volume.create(name, FileContents::zeroes(config.segment_bytes));
+                    let name = FileName::Segment(segment).final_dir_entry();
+                    volume.create(name, FileContents::zero_filled(config.segment_bytes));
                 }
                 BuildStep::Write(write) => {
                     let file = volume.open(FileName::Segment(write.segment)).expect("created");
@@ -120,7 +120,7 @@ impl ReshardedCore {
             }
         }
         for (name, contents) in self.snapshots {
-            volume.create(name.final_entry(), contents);
+            volume.create(name.final_dir_entry(), contents);
         }
         volume.sync();
         volume

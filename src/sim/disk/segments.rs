@@ -14,7 +14,7 @@ pub(super) struct SegmentFiles {
     /// The segments that became ready without being zeroed. The first write to each of their blocks is slower.
     unzeroed_ids: VecSet<SegmentId>,
     /// The log segment whose creation is currently blocking log writes.
-    awaited_segment: Option<SegmentId>,
+    expedited_segment: Option<SegmentId>,
 }
 
 impl SegmentFiles {
@@ -33,12 +33,12 @@ impl SegmentFiles {
 
     /// Records that the log is waiting for `segment`.
     pub(super) fn expedite(&mut self, segment: SegmentId) {
-        self.awaited_segment = Some(segment);
+        self.expedited_segment = Some(segment);
     }
 
     /// Whether the log is waiting for `segment`.
     pub(super) fn is_expedited(&self, segment: SegmentId) -> bool {
-        self.awaited_segment == Some(segment)
+        self.expedited_segment == Some(segment)
     }
 
     pub(super) fn is_unzeroed(&self, segment: SegmentId) -> bool {
@@ -48,13 +48,16 @@ impl SegmentFiles {
     /// Creates a segment under its temporary name.
     pub(super) fn create(&self, volume: &mut Volume, segment: SegmentId, bytes: u64) {
         assert!(!self.open_files.contains_key(&segment), "{segment} is there");
-        volume.create(FileName::Segment(segment).temporary_entry(), FileContents::zeroes(bytes));
+        volume.create(
+            FileName::Segment(segment).temporary_dir_entry(),
+            FileContents::zero_filled(bytes),
+        );
     }
 
     /// Gives a segment its final name, once its contents are durable.
     pub(super) fn rename_to_final(&mut self, volume: &mut Volume, segment: SegmentId) {
         let name = FileName::Segment(segment);
-        volume.rename(name.temporary_entry(), name.final_entry());
+        volume.rename(name.temporary_dir_entry(), name.final_dir_entry());
         if self.is_expedited(segment) {
             self.unzeroed_ids.insert(segment);
         }
@@ -68,7 +71,7 @@ impl SegmentFiles {
         let file = self.open_files.remove(&segment);
         assert!(file.is_some(), "only segments that are ready are removed");
         self.unzeroed_ids.remove(&segment);
-        volume.remove(FileName::Segment(segment).final_entry());
+        volume.remove(FileName::Segment(segment).final_dir_entry());
     }
 
     /// Opens an existing segment.

@@ -25,7 +25,7 @@ pub(super) enum SnapshotStep {
     /// Writes a chunk, which takes the given time.
     WriteChunk(SnapshotWrite, Micros),
     /// Pauses after a chunk of the snapshot with this ID.
-    Pause(u64),
+    PauseAfterChunk(u64),
     /// Makes the complete file durable.
     SyncFile(CompleteSnapshot),
     /// Makes the file's final name durable.
@@ -62,7 +62,7 @@ impl Disk {
         snapshots.has_step_in_flight = true;
         let (took, step) = match task {
             SnapshotTask::Write(write) => {
-                let took = self.speed.write(write.bytes.len(), true, &mut self.random);
+                let took = self.speed.write_time(write.bytes.len(), true, &mut self.random);
                 let due = self.bandwidth.enqueue(now, write.bytes.len()) + took;
                 (due.since(now), SnapshotStep::WriteChunk(write, took))
             }
@@ -95,12 +95,12 @@ impl Disk {
                     let whole = CompleteSnapshot { snapshot_id: snapshot, group, index };
                     (self.speed.flush_time(&mut self.random), SnapshotStep::SyncFile(whole))
                 } else {
-                    (took.min(CHUNK_PAUSE_MAX), SnapshotStep::Pause(snapshot))
+                    (took.min(CHUNK_PAUSE_MAX), SnapshotStep::PauseAfterChunk(snapshot))
                 };
                 self.schedule_operation(now + took, core, Operation::Snapshot(next));
                 return None;
             }
-            SnapshotStep::Pause(snapshot) => DiskOutput::SnapshotWritten(snapshot),
+            SnapshotStep::PauseAfterChunk(snapshot) => DiskOutput::SnapshotWritten(snapshot),
             SnapshotStep::SyncFile(whole) => {
                 files.finish_snapshot(whole);
                 let took = self.speed.flush_time(&mut self.random);
@@ -128,7 +128,7 @@ impl CoreFiles {
     fn append_snapshot_chunk(&mut self, write: &SnapshotWrite) {
         let SnapshotWrite { snapshot, group, index, offset, bytes, .. } = write;
         if *offset == 0 {
-            let name = FileName::Snapshot(*group, *index).temporary_entry();
+            let name = FileName::Snapshot(*group, *index).temporary_dir_entry();
             let file = self.volume.create(name, FileContents::default());
             self.snapshots.unfinished_files.insert(*snapshot, file);
         }
@@ -141,7 +141,7 @@ impl CoreFiles {
     /// Deletes a partial snapshot after the disk ran out of space.
     fn abort_snapshot(&mut self, write: &SnapshotWrite) {
         self.snapshots.unfinished_files.remove(&write.snapshot);
-        self.volume.remove(FileName::Snapshot(write.group, write.index).temporary_entry());
+        self.volume.remove(FileName::Snapshot(write.group, write.index).temporary_dir_entry());
     }
 
     /// Syncs a complete snapshot, and gives it its final name.
@@ -149,13 +149,13 @@ impl CoreFiles {
         let file = self.snapshots.unfinished_files.remove(&whole.snapshot_id);
         self.volume.file_mut(file.expect("it was written")).sync();
         let name = FileName::Snapshot(whole.group, whole.index);
-        self.volume.rename(name.temporary_entry(), name.final_entry());
+        self.volume.rename(name.temporary_dir_entry(), name.final_dir_entry());
     }
 
     fn remove_snapshots(&mut self, wanted: impl Fn(GroupId, Index) -> bool) {
         for (group, index) in snapshots_in(&self.volume) {
             if wanted(group, index) {
-                self.volume.remove(FileName::Snapshot(group, index).final_entry());
+                self.volume.remove(FileName::Snapshot(group, index).final_dir_entry());
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The latency model of a simulated disk.
 
+use fastrand::Rng;
 use sunstar_base::Micros;
 
 /// A disk's typical latencies. Each operation varies by ±50 %, with occasional spikes.
@@ -34,21 +35,21 @@ impl Default for DiskSpeed {
 
 impl DiskSpeed {
     /// Samples the duration of a write. With `unwritten`, the blocks were never written before, which is slower.
-    pub(super) fn write(self, bytes: usize, unwritten: bool, random: &mut fastrand::Rng) -> Micros {
+    pub(super) fn write_time(self, bytes: usize, unwritten: bool, random: &mut Rng) -> Micros {
         let operation = if unwritten { Micros(self.io_latency.0 * 2) } else { self.io_latency };
         Micros(self.sample_latency(operation, random).0 + self.transfer_time(bytes).0)
     }
 
-    pub(super) fn read_time(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
+    pub(super) fn read_time(self, bytes: usize, random: &mut Rng) -> Micros {
         Micros(self.sample_latency(self.io_latency, random).0 + self.transfer_time(bytes).0)
     }
 
     /// Samples the duration of durably creating a file with `bytes` zeros.
-    pub(super) fn create_time(self, bytes: usize, random: &mut fastrand::Rng) -> Micros {
+    pub(super) fn create_time(self, bytes: usize, random: &mut Rng) -> Micros {
         Micros(self.flush_time(random).0 + self.transfer_time(bytes).0)
     }
 
-    pub(super) fn flush_time(self, random: &mut fastrand::Rng) -> Micros {
+    pub(super) fn flush_time(self, random: &mut Rng) -> Micros {
         self.sample_latency(self.flush_latency, random)
     }
 
@@ -56,7 +57,7 @@ impl DiskSpeed {
         Micros(bytes as u64 / self.bytes_per_us * u64::from(self.slowdown))
     }
 
-    fn sample_latency(self, typical: Micros, random: &mut fastrand::Rng) -> Micros {
+    fn sample_latency(self, typical: Micros, random: &mut Rng) -> Micros {
         let took = typical.0 / 2 + random.u64(0..=typical.0);
         let spike =
             if random.u32(0..self.latency_spike_one_in) == 0 { LATENCY_SPIKE_FACTOR } else { 1 };

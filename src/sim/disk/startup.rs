@@ -4,7 +4,7 @@ use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{ClusterId, CoreId, GroupId, Incarnation, Index, NodeId};
 use sunstar_placement::ShardMap;
 use sunstar_reactor::map_bytes::MapBytesError;
-use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered, payload_budget};
+use sunstar_reactor::{LoadedSnapshot, RecoverError, Recovered, payload_memory_budget};
 use sunstar_wal::{
     self as wal, BLOCK, LogConfig, LogError, Recovery, SegmentId, Superblock, SuperblockError,
 };
@@ -22,9 +22,9 @@ pub struct OpenSettings<'a> {
     /// The ID of the node that the disk belongs to.
     pub node: NodeId,
     /// The shard map to use if the disk has none.
-    pub map: &'a ShardMap,
+    pub fallback_map: &'a ShardMap,
     /// Whether a blank disk is formatted to join or rejoin a running cluster, rather than to create one.
-    pub joining: bool,
+    pub is_joining_cluster: bool,
     /// The number of cores.
     pub cores: u16,
     /// Bytes of each log segment.
@@ -63,7 +63,7 @@ pub enum OpenError {
     Crashed,
     /// The shard map cannot be read.
     #[error("the shard map cannot be read: {0}")]
-    Map(#[from] MapBytesError),
+    UnreadableMap(#[from] MapBytesError),
     /// A core's directory is missing.
     #[error("the directory of {0} is missing")]
     CoreMissing(CoreId),
@@ -102,15 +102,15 @@ impl Disk {
     /// # Panics
     /// If a process is running.
     pub fn start(&mut self, settings: &OpenSettings<'_>) -> Result<RecoveredDisk, OpenError> {
-        assert!(self.in_flight.is_empty(), "a process writes to it");
+        assert!(self.in_flight_operations.is_empty(), "a process writes to it");
         let found = self.superblock()?;
         let was_blank = found.is_none();
         let superblock = found.unwrap_or_else(|| self.format(settings));
         self.root_dir.sync();
         self.select_dir_layout(&superblock)?;
-        let map = self.stored_map()?.unwrap_or_else(|| settings.map.clone());
+        let map = self.stored_map()?.unwrap_or_else(|| settings.fallback_map.clone());
         let superblock =
-            self.reshard_cores(&OpenSettings { map: &map, ..*settings }, superblock)?;
+            self.reshard_cores(&OpenSettings { fallback_map: &map, ..*settings }, superblock)?;
         self.select_dir_layout(&superblock)?;
         for core in self.cores_mut() {
             core.sync_for_recovery();
@@ -157,9 +157,10 @@ impl Disk {
     pub(super) fn format(&mut self, settings: &OpenSettings<'_>) -> Superblock {
         let cores = (0..settings.cores).map(|_| CoreFiles::default()).collect();
         self.dir_layouts = VecMap::from_iter([(0, cores)]);
-        let groups = if settings.joining { 0 } else { settings.map.groups.len() };
+        let groups =
+            if settings.is_joining_cluster { 0 } else { settings.fallback_map.groups.len() };
         let incarnation = Incarnation(self.random.u64(1..));
-        let log_seed = self.random.u64(1..);
+        let segment_salt_seed = self.random.u64(1..);
         self.put_superblock(Superblock {
             sequence: 0,
             cluster: settings.cluster,
@@ -169,8 +170,8 @@ impl Disk {
             initial_group_count: u32::try_from(groups).expect("placement limits groups"),
             segment_bytes: settings.segment_bytes,
             generation: 0,
-            log_seed,
-            core_mapping: Superblock::CORE_MAPPING,
+            segment_salt_seed,
+            core_mapping: Superblock::CORE_MAPPING_VERSION,
         })
     }
 
@@ -189,7 +190,7 @@ impl Disk {
         if let Some(core) = (0..superblock.core_count).map(CoreId).nth(found) {
             return Err(OpenError::CoreMissing(core));
         }
-        self.current_layout = superblock.generation;
+        self.current_dir_layout = superblock.generation;
         self.dir_layouts.retain(|&layout, _| layout == superblock.generation);
         Ok(())
     }
@@ -200,8 +201,8 @@ impl Disk {
         let mut contents = FileContents::default();
         contents.write_durably(0, bytes);
         contents.sync();
-        self.root_dir.create(name.temporary_entry(), contents);
-        self.root_dir.rename(name.temporary_entry(), name.final_entry());
+        self.root_dir.create(name.temporary_dir_entry(), contents);
+        self.root_dir.rename(name.temporary_dir_entry(), name.final_dir_entry());
     }
 
     /// Makes the names in the root of the data directory durable.
@@ -235,7 +236,7 @@ impl CoreFiles {
 /// Recovers the log and snapshots in a core's directory.
 fn recover_core(core: CoreId, volume: &Volume, config: LogConfig) -> Result<Recovered, OpenError> {
     // Use a memory budget so small that most starts leave entry payloads on disk.
-    let outlines = payload_budget(config.seed % (8 << 10));
+    let outlines = payload_memory_budget(config.seed % (8 << 10));
     let mut recovered =
         Recovered { log: read_log(core, volume, config, outlines)?, ..Recovered::default() };
     let newest: VecMap<GroupId, Index> = snapshots_in(volume).into_iter().collect();
@@ -263,7 +264,7 @@ pub(super) fn read_log(
     let mut recovery = Recovery::with_end_mark(config, &end_mark::read_end_mark(volume, config))
         .with_payload_budget(budget);
     recover_segments(core, volume, &segments, &mut recovery)?;
-    if let Some(mut second) = recovery.salvage_pass() {
+    if let Some(mut second) = recovery.second_pass_if_damaged() {
         recover_segments(core, volume, &segments, &mut second)?;
         recovery = second;
     }

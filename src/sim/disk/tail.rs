@@ -3,7 +3,7 @@
 //! Let W be the last batch that the log itself records as durable. Damage at or below W is detected (`schema/log.md`),
 //! but above W it may look like an unfinished write. So detection is guaranteed for lost or overwritten writes at or
 //! below W, and for a single corrupt byte anywhere. Worse faults are not simulated: undetectable damage is undone when
-//! the process ends. `end_mark` simulates the loss of a tail that the end marker covers.
+//! the process ends. The `end_mark` module simulates the loss of a tail that the end marker covers.
 
 use sunstar_base::CoreId;
 use sunstar_reactor::LogWrite;
@@ -31,7 +31,7 @@ impl LogTail {
 
 impl CoreFiles {
     /// Locates the tail of this core's log. Only synced data proves a batch durable, since a power loss drops the cache.
-    pub(super) fn log_tail(&self) -> LogTail {
+    pub(super) fn locate_log_tail(&self) -> LogTail {
         let (mut view, mut medium) = (LogView::default(), LogView::default());
         for (segment, file) in segments_in(&self.volume) {
             let file = self.volume.file(file);
@@ -44,17 +44,17 @@ impl CoreFiles {
         let above = view.batches().filter(|(_, batch)| batch.number > durable_upto);
         let place = |(segment, batch): (SegmentId, &sunstar_wal::BatchView)| {
             let head = if batch.offset == BLOCK as u64 { 0 } else { batch.offset };
-            (segment, head, batch.offset + batch.bytes)
+            (segment, head, batch.offset + batch.disk_bytes)
         };
         LogTail { durable_upto, ranges: above.map(place).collect() }
     }
 
     /// Stops tracking injected lost writes and corruption once log recovery would be able to detect them.
-    fn prune_detectable_faults(&mut self) {
+    fn forget_detectable_faults(&mut self) {
         if self.missing_writes.is_empty() && self.corrupt_tail.is_none() {
             return;
         }
-        let tail = self.log_tail();
+        let tail = self.locate_log_tail();
         self.missing_writes.retain(|write| BatchNumber(write.write_id.0) > tail.durable_upto);
         self.corrupt_tail =
             self.corrupt_tail.filter(|&(segment, at)| tail.overlaps(segment, at, at + 1));
@@ -62,7 +62,7 @@ impl CoreFiles {
 
     /// Undoes injected lost-write faults that log recovery could not detect, by writing their data after all.
     pub(super) fn restore_missing_writes(&mut self) {
-        self.prune_detectable_faults();
+        self.forget_detectable_faults();
         for LogWrite { segment, offset, bytes, .. } in std::mem::take(&mut self.missing_writes) {
             let file = self.volume.open(FileName::Segment(segment)).expect("it was written to");
             self.volume.file_mut(file).write_durably(offset, &bytes);
@@ -71,22 +71,23 @@ impl CoreFiles {
 }
 
 impl Disk {
-    /// Whether a silent write fault is queued or not yet detectable. Write errors do not count: they end the process.
+    /// Whether a bad write that reports success is pending, or is on disk where recovery could not yet notice it.
+    /// Writes that report an error do not count, because they end the process.
     pub fn has_pending_damage(&mut self) -> bool {
         let has_silent_fault = |operation: &Operation| match operation {
-            Operation::Write(_, fault) => fault.is_some_and(WriteFault::is_silent),
+            Operation::Write(_, fault) => fault.is_some_and(WriteFault::appears_successful),
             _ => false,
         };
-        self.in_flight.values().any(|(_, operation)| has_silent_fault(operation))
+        self.in_flight_operations.values().any(|(_, operation)| has_silent_fault(operation))
             || self.cores_mut().iter_mut().any(|core| {
-                core.prune_detectable_faults();
-                core.write_faults.iter().any(|fault| fault.is_silent())
+                core.forget_detectable_faults();
+                core.write_faults.iter().any(|fault| fault.appears_successful())
                     || !core.missing_writes.is_empty()
             })
     }
 
-    /// Whether log recovery could tell corruption of this byte from a torn write. If the byte is in the log's tail,
-    /// a `true` result also records it as corrupted.
+    /// Whether the simulator may corrupt this byte: only if log recovery would not mistake that for a torn write. If
+    /// the byte is in the log's tail, returning `true` also records it as corrupted.
     pub(super) fn may_corrupt(&mut self, place: FilePosition) -> bool {
         let (Some(core), FileName::Segment(segment)) = (place.core, place.file) else {
             return true;
@@ -95,10 +96,10 @@ impl Disk {
         if !files.missing_writes.is_empty() {
             return false;
         }
-        if !files.log_tail().overlaps(segment, place.offset, place.offset + 1) {
+        if !files.locate_log_tail().overlaps(segment, place.offset, place.offset + 1) {
             return true;
         }
-        files.prune_detectable_faults();
+        files.forget_detectable_faults();
         let first = files.corrupt_tail.is_none();
         files.corrupt_tail.get_or_insert((segment, place.offset));
         first

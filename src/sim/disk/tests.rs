@@ -35,8 +35,8 @@ pub(super) fn open_settings() -> OpenSettings<'static> {
     OpenSettings {
         cluster: ClusterId(7),
         node: NodeId(1),
-        map: &MAP,
-        joining: false,
+        fallback_map: &MAP,
+        is_joining_cluster: false,
         cores: 1,
         segment_bytes: SEGMENT_BYTES,
         crashes_in_reshard: false,
@@ -90,7 +90,7 @@ impl Writer {
         if let Some(segment) = self.log.awaited_segment() {
             self.disk.expedite_segment(self.now, CORE, segment);
         }
-        // The last write contains the newest entry, unless the log still has buffered data.
+        // If nothing is left buffered, the last write has the newest entry. Record which index it makes durable.
         if let Some(last) = writes.last().filter(|_| !self.log.has_staged()) {
             self.flushed.insert(last.id, self.last_index);
         }
@@ -128,7 +128,7 @@ impl Writer {
                 self.log.segment_ready(segment);
                 self.flush();
             }
-            DiskOutput::SegmentFailed(segment) => self.log.segment_failed(segment),
+            DiskOutput::SegmentFailed(segment) => self.log.segment_creation_failed(segment),
             other => panic!("{other:?}"),
         }
     }
@@ -290,23 +290,23 @@ fn lost_and_misdirected_writes_are_never_silent() {
 fn a_lost_tail_is_detected_also_after_a_core_count_change() {
     for seed in 0..40 {
         let mut writer = writer_with_durable_log(seed, 30);
-        writer.disk.advance_end_mark(writer.now, CORE, writer.log.durable_data_batch());
+        writer.disk.advance_end_mark(writer.now, CORE, writer.log.last_durable_data_batch());
         writer.wait(LONG_WAIT);
         writer.disk.crash_process();
         assert!(writer.disk.lose_log_tail(), "{seed}");
         let cores = 1 + u16::from(seed % 2 == 0);
         let start =
             writer.disk.start(&OpenSettings { cores, ..open_settings() }).expect("it starts");
-        let home = &start.cores[usize::from(ShardMap::home_core(GROUP, cores).0)];
+        let home = &start.cores[usize::from(ShardMap::core_of_group(GROUP, cores).0)];
         let loss_detected = home.log.groups.get(&GROUP).map(|group| group.loss_kind().is_some());
-        assert!(loss_detected.unwrap_or(home.log.has_unknown_loss), "{seed}");
+        assert!(loss_detected.unwrap_or(home.log.has_lost_unknown_batches), "{seed}");
         assert!(entry_indexes(home).last() < Some(&writer.last_index), "{seed}");
     }
     assert!(!blank_disk(1).lose_log_tail(), "nothing is marked");
     assert!(!writer_with_durable_log(1, 3).disk.lose_log_tail(), "nothing is marked");
 }
 
-/// The only log batch that would expose the earlier lost write is not yet durable when the power fails.
+/// The disk silently loses a write. Only the next write would reveal that, but the power fails before it is durable.
 #[test]
 fn an_undetectable_lost_write_is_restored() {
     run_seeds(300, &[RecoveryOutcome::Intact], |seed| {
@@ -405,7 +405,7 @@ fn survives_unsynced_rename(seed: u64, settles: bool) -> bool {
     }
     // Wait until the segment is renamed but the directory is not yet synced.
     let named = |disk: &Disk| {
-        disk.in_flight.values().any(|it| matches!(it.1, Operation::SyncSegmentName(_)))
+        disk.in_flight_operations.values().any(|it| matches!(it.1, Operation::SyncSegmentRename(_)))
     };
     while !named(&writer.disk) {
         writer.wait(Micros(50));
@@ -466,7 +466,7 @@ fn recover_entries(disk: &mut Disk, cores: u16, crashes: bool) -> Result<Vec<Ind
     let start =
         disk.start(&OpenSettings { cores, crashes_in_reshard: crashes, ..open_settings() })?;
     assert_eq!((start.superblock.core_count, start.cores.len()), (cores, usize::from(cores)));
-    let home = usize::from(ShardMap::home_core(GROUP, cores).0);
+    let home = usize::from(ShardMap::core_of_group(GROUP, cores).0);
     let mut others = start.cores.iter().enumerate().filter(|&(core, _)| core != home);
     assert!(others.all(|(_, it)| it.log.groups.is_empty()));
     Ok(entry_indexes(&start.cores[home]))

@@ -43,7 +43,7 @@ pub(super) struct FileId(u64);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Volume {
     /// The directory entries, including unsynced changes.
-    entries: VecMap<DirEntry, FileId>,
+    dir_entries: VecMap<DirEntry, FileId>,
     /// All files that have a name, or that a power loss could give back their name.
     files: VecMap<FileId, FileContents>,
     /// Changes of names since the last sync, oldest first.
@@ -64,11 +64,11 @@ pub struct PowerLossDamage {
 }
 
 impl FileName {
-    pub(super) fn final_entry(self) -> DirEntry {
+    pub(super) fn final_dir_entry(self) -> DirEntry {
         DirEntry { name: self, temporary: false }
     }
 
-    pub(super) fn temporary_entry(self) -> DirEntry {
+    pub(super) fn temporary_dir_entry(self) -> DirEntry {
         DirEntry { name: self, temporary: true }
     }
 }
@@ -88,14 +88,14 @@ impl Volume {
     /// # Panics
     /// If there is no such file.
     pub(super) fn rename(&mut self, from: DirEntry, to: DirEntry) {
-        let id = self.entries.get(&from).copied();
+        let id = self.dir_entries.get(&from).copied();
         assert!(id.is_some(), "there is no {from:?}");
         self.update_entries(&[(from, None), (to, id)]);
     }
 
     /// Removes a file, and returns whether it existed.
     pub(super) fn remove(&mut self, entry: DirEntry) -> bool {
-        let known = self.entries.contains_key(&entry);
+        let known = self.dir_entries.contains_key(&entry);
         if known {
             self.update_entries(&[(entry, None)]);
         }
@@ -109,7 +109,7 @@ impl Volume {
 
     /// Looks up a file by its final name.
     pub(super) fn open(&self, name: FileName) -> Option<FileId> {
-        self.entries.get(&name.final_entry()).copied()
+        self.dir_entries.get(&name.final_dir_entry()).copied()
     }
 
     /// A file's contents.
@@ -130,17 +130,17 @@ impl Volume {
 
     /// Lists the non-temporary files, ascending by name.
     pub(super) fn list(&self) -> impl Iterator<Item = (FileName, FileId)> {
-        let in_force = self.entries.iter().filter(|(entry, _)| !entry.temporary);
+        let in_force = self.dir_entries.iter().filter(|(entry, _)| !entry.temporary);
         in_force.map(|(entry, &id)| (entry.name, id))
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.dir_entries.is_empty()
     }
 
     pub(super) fn remove_temporary(&mut self) {
-        let temporary: Vec<DirEntry> =
-            self.entries.keys().filter(|entry| entry.temporary).copied().collect();
+        let temporary: Vec<_> =
+            self.dir_entries.keys().filter(|it| it.temporary).copied().collect();
         for entry in temporary {
             self.remove(entry);
         }
@@ -162,7 +162,7 @@ impl Volume {
     }
 
     fn update_entries(&mut self, to: &[(DirEntry, Option<FileId>)]) {
-        let before = to.iter().map(|(entry, _)| (*entry, self.entries.get(entry).copied()));
+        let before = to.iter().map(|(entry, _)| (*entry, self.dir_entries.get(entry).copied()));
         self.unsynced_changes.push(before.collect());
         for &(entry, id) in to {
             self.set_entry(entry, id);
@@ -171,13 +171,13 @@ impl Volume {
 
     fn set_entry(&mut self, entry: DirEntry, id: Option<FileId>) {
         match id {
-            Some(id) => self.entries.insert(entry, id),
-            None => self.entries.remove(&entry),
+            Some(id) => self.dir_entries.insert(entry, id),
+            None => self.dir_entries.remove(&entry),
         };
     }
 
     fn drop_unlinked_files(&mut self) {
-        let named: VecSet<FileId> = self.entries.values().copied().collect();
+        let named: VecSet<FileId> = self.dir_entries.values().copied().collect();
         self.files.retain(|id, _| named.contains(id));
     }
 }
@@ -186,12 +186,12 @@ impl Volume {
 mod tests {
     use super::*;
 
-    const FIRST_FILE: FileName = FileName::Segment(SegmentId(1));
-    const SECOND_FILE: FileName = FileName::Segment(SegmentId(2));
+    const FIRST_SEGMENT_FILE: FileName = FileName::Segment(SegmentId(1));
+    const SECOND_SEGMENT_FILE: FileName = FileName::Segment(SegmentId(2));
 
     fn volume_with_file() -> Volume {
         let mut volume = Volume::default();
-        volume.create(FIRST_FILE.final_entry(), FileContents::zeroes(512));
+        volume.create(FIRST_SEGMENT_FILE.final_dir_entry(), FileContents::zero_filled(512));
         volume.sync();
         volume
     }
@@ -201,11 +201,13 @@ mod tests {
         let mut outcomes = VecMap::new();
         for seed in 0..100 {
             let mut volume = volume_with_file();
-            volume.create(SECOND_FILE.temporary_entry(), FileContents::zeroes(1));
-            volume.rename(SECOND_FILE.temporary_entry(), SECOND_FILE.final_entry());
-            volume.remove(FIRST_FILE.final_entry());
+            let temporary = SECOND_SEGMENT_FILE.temporary_dir_entry();
+            volume.create(temporary, FileContents::zero_filled(1));
+            volume.rename(temporary, SECOND_SEGMENT_FILE.final_dir_entry());
+            volume.remove(FIRST_SEGMENT_FILE.final_dir_entry());
             let lost = volume.lose_power(&mut fastrand::Rng::with_seed(seed));
-            let found = (volume.open(FIRST_FILE).is_some(), volume.open(SECOND_FILE).is_some());
+            let exists = |name| volume.open(name).is_some();
+            let found = (exists(FIRST_SEGMENT_FILE), exists(SECOND_SEGMENT_FILE));
             *outcomes.entry((lost.directory_changes, found)).or_insert(0) += 1;
         }
         let kinds: Vec<_> = outcomes.keys().copied().collect();
@@ -217,27 +219,29 @@ mod tests {
     #[test]
     fn sync_persists_names_and_drops_unlinked_files() {
         let mut volume = volume_with_file();
-        volume.rename(FIRST_FILE.final_entry(), SECOND_FILE.final_entry());
-        volume.create(FIRST_FILE.final_entry(), FileContents::zeroes(7));
-        volume.remove(FIRST_FILE.final_entry());
+        let first = FIRST_SEGMENT_FILE.final_dir_entry();
+        volume.rename(first, SECOND_SEGMENT_FILE.final_dir_entry());
+        volume.create(first, FileContents::zero_filled(7));
+        volume.remove(first);
         volume.sync();
         let lost = volume.lose_power(&mut fastrand::Rng::with_seed(1));
         assert_eq!(lost, PowerLossDamage::default());
-        assert_eq!(volume.list().map(|(name, _)| name).collect::<Vec<_>>(), [SECOND_FILE]);
+        assert_eq!(volume.list().map(|(name, _)| name).collect::<Vec<_>>(), [SECOND_SEGMENT_FILE]);
         assert_eq!(volume.files.len(), 1);
     }
 
     #[test]
     fn a_reverted_rename_restores_the_replaced_file() {
         let mut volume = volume_with_file();
-        let old = volume.open(FIRST_FILE);
-        volume.create(FIRST_FILE.temporary_entry(), FileContents::zeroes(9));
-        volume.rename(FIRST_FILE.temporary_entry(), FIRST_FILE.final_entry());
-        assert_ne!(volume.open(FIRST_FILE), old);
+        let old = volume.open(FIRST_SEGMENT_FILE);
+        let temporary = FIRST_SEGMENT_FILE.temporary_dir_entry();
+        volume.create(temporary, FileContents::zero_filled(9));
+        volume.rename(temporary, FIRST_SEGMENT_FILE.final_dir_entry());
+        assert_ne!(volume.open(FIRST_SEGMENT_FILE), old);
         let seeds = (0..).map(fastrand::Rng::with_seed);
         let lost = seeds.map(|mut random| {
             let mut volume = volume.clone();
-            (volume.lose_power(&mut random).directory_changes, volume.open(FIRST_FILE))
+            (volume.lose_power(&mut random).directory_changes, volume.open(FIRST_SEGMENT_FILE))
         });
         assert!(lost.take(20).any(|(names, found)| names > 0 && found == old));
     }

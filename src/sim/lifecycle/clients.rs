@@ -11,14 +11,14 @@ use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
 
 use super::{Host, NodeInstance, lifecycle_failure};
-use crate::client::{Client, Records};
+use crate::client::{Client, CommandHistory};
 use crate::packet::Port;
 use crate::run_report::{CommandCounts, Failure};
 use crate::world::{ClientEvent, World};
 
-/// The maximum number of clusters in a run. Each needs its own bit field in a 64-bit counter value.
+/// The most clusters in a run. Each increments its own bit range of the 64-bit test counters, and only four fit.
 pub(super) const CLUSTERS_MAX: usize = 4;
-const BITS_PER_CLUSTER: usize = 15;
+const COUNTER_BITS_PER_CLUSTER: usize = 15;
 
 /// The Redis clients' counters, one in each third of the slots.
 const COUNTER_KEYS: [&str; 3] = ["b", "c", "a"];
@@ -29,10 +29,10 @@ const REPLY_TIMEOUT: Micros = Micros::from_secs(3);
 pub(super) struct Clients {
     /// The client state for each cluster, by cluster index.
     clusters: Vec<CounterWorkload>,
-    pipelines: VecMap<ConnectionId, Pipeline>,
-    last_connection: u64,
+    pipeline_by_connection: VecMap<ConnectionId, Pipeline>,
+    last_connection_id: u64,
     /// The last answered pipeline of each host: when it was sent, and its error, if any.
-    last_pipeline_results: VecMap<Host, (Time, Option<String>)>,
+    last_pipeline_by_host: VecMap<Host, (Time, Option<String>)>,
     pub(super) are_paused: bool,
     pub(super) command_counts: CommandCounts,
 }
@@ -42,7 +42,7 @@ struct CounterWorkload {
     /// The counter values that were acknowledged, for each key.
     acked_values: [VecSet<u64>; COUNTER_KEYS.len()],
     native_client: Client,
-    records: Records,
+    records: CommandHistory,
 }
 
 /// A pipeline that increments each key once, on its own connection.
@@ -65,7 +65,7 @@ impl Clients {
         self.clusters.push(CounterWorkload { sent_count, acked_values, native_client, records });
     }
 
-    /// Writes through `node`, and through its cluster's native client if that is idle.
+    /// Increments counters by a Redis pipeline to `node`, and by the cluster's native client unless that is busy.
     pub(super) fn write(&mut self, node: NodeInstance, world: &mut World) -> Result<(), Failure> {
         if self.are_paused {
             return Ok(());
@@ -81,21 +81,21 @@ impl Clients {
 
     /// Sends a pipeline to `node`, unless one is in flight there.
     pub(super) fn send_pipeline_to(&mut self, node: NodeInstance, world: &mut World) {
-        let open = self.pipelines.iter().find(|(_, it)| it.node.host == node.host);
+        let open = self.pipeline_by_connection.iter().find(|(_, it)| it.node.host == node.host);
         if let Some((&connection, pipeline)) = open {
             if world.now().since(pipeline.sent_at) < REPLY_TIMEOUT {
                 return;
             }
             self.abandon_pipeline(connection, world);
         }
-        self.last_connection += 1;
+        self.last_connection_id += 1;
         let (connection, counters) =
-            (ConnectionId(self.last_connection), &mut self.clusters[node.cluster]);
+            (ConnectionId(self.last_connection_id), &mut self.clusters[node.cluster]);
         counters.sent_count += 1;
         let acked_before_send =
             counters.acked_values.each_ref().map(|it| it.iter().copied().max().unwrap_or(0));
         let (sent_at, received_replies) = (world.now(), String::new());
-        self.pipelines
+        self.pipeline_by_connection
             .insert(connection, Pipeline { node, sent_at, acked_before_send, received_replies });
         world.connect(connection, &Port::Redis.address(node.host));
         let lines =
@@ -105,27 +105,33 @@ impl Clients {
 
     /// Checks that `node` has acknowledged a whole pipeline that was sent at `since` or later.
     pub(super) fn check_acked_since(&self, node: NodeInstance, since: Time) -> Result<(), String> {
-        match self.last_pipeline_results.get(&node.host) {
+        match self.last_pipeline_by_host.get(&node.host) {
             Some((sent_at, None)) if *sent_at >= since => Ok(()),
             last => Err(format!("{node:?} has last answered {last:?}")),
         }
     }
 
-    pub(super) fn handle(&mut self, event: ClientEvent, world: &mut World) -> Result<(), Failure> {
+    pub(super) fn handle_client_event(
+        &mut self,
+        event: ClientEvent,
+        world: &mut World,
+    ) -> Result<(), Failure> {
         // Native clients are numbered from 1.
         let number = usize::try_from(event.client()).expect("a few clients");
         if let Some(cluster) = number.checked_sub(1) {
             let CounterWorkload { native_client, records, .. } = &mut self.clusters[cluster];
-            native_client.handle(&event, world.now());
+            native_client.handle_client_event(&event, world.now());
             return native_client.run_due_work(None, world, records);
         }
         match event {
             ClientEvent::Received { connection, bytes } => {
-                let pipeline = self.pipelines.get_mut(&connection).expect("it is open");
+                let pipeline =
+                    self.pipeline_by_connection.get_mut(&connection).expect("it is open");
                 pipeline.received_replies += &String::from_utf8_lossy(&bytes);
                 if pipeline.received_replies.matches('\n').count() == COUNTER_KEYS.len() {
                     world.close(connection);
-                    let pipeline = self.pipelines.remove(&connection).expect("it is open");
+                    let pipeline =
+                        self.pipeline_by_connection.remove(&connection).expect("it is open");
                     return self.check_replies(&pipeline, world);
                 }
             }
@@ -149,7 +155,7 @@ impl Clients {
 
     fn abandon_pipeline(&mut self, connection: ConnectionId, world: &mut World) {
         world.close(connection);
-        self.pipelines.remove(&connection);
+        self.pipeline_by_connection.remove(&connection);
         self.command_counts.unknown += COUNTER_KEYS.len() as u64;
     }
 
@@ -176,11 +182,11 @@ impl Clients {
             let detail = format!("{node:?} counts {count} ({value:#x}) for {name}, after {bound}");
             return Err(lifecycle_failure(world, broken, detail));
         }
-        self.last_pipeline_results.insert(node.host, (sent_at, error));
+        self.last_pipeline_by_host.insert(node.host, (sent_at, error));
         Ok(())
     }
 }
 
 const fn increment_amount(cluster: usize) -> u64 {
-    1 << (BITS_PER_CLUSTER * cluster)
+    1 << (COUNTER_BITS_PER_CLUSTER * cluster)
 }

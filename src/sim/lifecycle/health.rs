@@ -6,24 +6,24 @@ use sunstar_placement::{GroupInfo, META, ShardMap};
 use sunstar_reactor::{GroupMembers, Reactor, ReplicaView};
 
 use super::{LifecycleRun, NodeInstance};
-use crate::process::Process;
+use crate::process::SimulatedProcess;
 use crate::run_report::Failure;
 
 impl LifecycleRun<'_, '_> {
     /// Waits until the cluster matches its map, and every member has caught up and serves clients.
     pub(super) fn await_healthy(&mut self, cluster: usize) -> Result<(), Failure> {
         let groups = self.retry_until_ok("a cluster does not come to rest", |run| {
-            run.converged_groups(cluster)
+            run.group_members_if_converged(cluster)
         })?;
         let members = self.members(cluster);
         self.retry_until_ok("a replica does not catch up", |run| {
             members.iter().try_for_each(|&node| run.check_caught_up(node, &groups))
         })?;
-        self.await_service(&members)
+        self.await_nodes_serving(&members)
     }
 
     /// Waits until each of `nodes` is ready, and has acknowledged a new write of every key.
-    pub(super) fn await_service(&mut self, nodes: &[NodeInstance]) -> Result<(), Failure> {
+    pub(super) fn await_nodes_serving(&mut self, nodes: &[NodeInstance]) -> Result<(), Failure> {
         self.retry_until_ok("a node does not become ready", |run| {
             nodes.iter().try_for_each(|&node| {
                 let cores: Vec<&Reactor> = run.reactors(node).collect();
@@ -82,7 +82,7 @@ impl LifecycleRun<'_, '_> {
     }
 
     fn reactors(&self, node: NodeInstance) -> impl Iterator<Item = &Reactor> {
-        self.process(node).into_iter().flat_map(Process::cores).map(|core| &core.reactor)
+        self.process(node).into_iter().flat_map(SimulatedProcess::cores).map(|core| &core.reactor)
     }
 
     fn replica(&self, node: NodeInstance, membership: &GroupMembers) -> Option<ReplicaView> {
@@ -90,7 +90,7 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Returns each group's members, or an error unless all nodes are connected and all groups match the newest map.
-    fn converged_groups(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
+    fn group_members_if_converged(&self, cluster: usize) -> Result<Vec<GroupMembers>, String> {
         let map = self.newest_map(cluster).ok_or("no member runs")?;
         for node in self.members(cluster) {
             let peering =
@@ -98,7 +98,7 @@ impl LifecycleRun<'_, '_> {
             if let Some((peer, _)) = peering.nodes().iter().find(|(_, peer)| !peer.up) {
                 return Err(format!("{node:?} does not reach {peer}"));
             }
-            let lags = |it: &Reactor| it.map_epoch() < map.epoch || it.awaits_slot_concentration();
+            let lags = |it: &Reactor| it.map_epoch() < map.epoch || it.awaits_initial_slot_layout();
             if self.reactors(node).any(lags) {
                 return Err(format!("{node:?} lacks the newest map"));
             }

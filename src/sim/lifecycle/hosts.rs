@@ -1,6 +1,6 @@
-//! Starts and stops the processes of a lifecycle run, and moves their disks.
+//! Starts and stops simulated nodes and moves their disks, for simulations of a cluster's whole lifecycle.
 
-use sunstar_peering::{Bootstrap, FoundingConfig, InitialLaneCounts, InitialState, NewCluster};
+use sunstar_peering::{Bootstrap, FoundingConfig, InitialState, NewCluster, PossibleLaneCounts};
 use sunstar_placement::{NodeInfo, ShardMap};
 use sunstar_reactor::MasterRequest;
 
@@ -8,7 +8,7 @@ use super::{Host, LifecycleRun, NodeInstance, lifecycle_failure};
 use crate::bootstrapper::Bootstrapper;
 use crate::cluster_spec::node_info;
 use crate::node::SimNodeIdentity;
-use crate::process::Process;
+use crate::process::SimulatedProcess;
 use crate::reports::node_report;
 use crate::run_report::Failure;
 use crate::world::World;
@@ -20,7 +20,7 @@ impl NodeInstance {
 }
 
 impl LifecycleRun<'_, '_> {
-    pub(super) fn process(&self, node: NodeInstance) -> Option<&Process> {
+    pub(super) fn process(&self, node: NodeInstance) -> Option<&SimulatedProcess> {
         self.world.nodes[&node.host].process.as_ref()
     }
 
@@ -54,7 +54,7 @@ impl LifecycleRun<'_, '_> {
         // A single-node cluster starts with the default settings, so its peer address is empty.
         let is_alone = nodes.len() == 1;
         let named = nodes.iter().map(|it| (it.id, if is_alone { "" } else { &*it.peer_address }));
-        let lanes = InitialLaneCounts::new("sunstar", &named.collect::<Vec<_>>(), None);
+        let lanes = PossibleLaneCounts::new("sunstar", &named.collect::<Vec<_>>(), None);
         let founders =
             lanes.founders(if is_alone { 1 } else { spec.lanes }).expect("a node for each lane");
         let founding = FoundingConfig { founders, groups: Some(spec.groups), state };
@@ -73,11 +73,11 @@ impl LifecycleRun<'_, '_> {
         let cluster = self.clusters[node.cluster].identity;
         let identity = SimNodeIdentity { cluster, node_id: node.node_id, founding_settings: None };
         self.world.node_mut(node.host).set_identity(identity, map);
-        self.start(node);
+        self.start_node(node);
     }
 
     /// Starts a node from its current disk, unless the stored shard map shows that the node was removed.
-    pub(super) fn start(&mut self, node: NodeInstance) {
+    pub(super) fn start_node(&mut self, node: NodeInstance) {
         let World { nodes, env, spec, .. } = &mut self.world;
         let machine = nodes.get_mut(&node.host).expect("a host of the pool");
         let kept = machine.disk.stored_map().expect("no map is damaged");
@@ -90,9 +90,9 @@ impl LifecycleRun<'_, '_> {
     pub(super) fn restart(&mut self, node: NodeInstance) {
         self.kill(node);
         if let Some(founding) = &mut self.world.node_mut(node.host).identity.founding_settings {
-            founding.state = self.clusters[node.cluster].initial_state;
+            founding.state = self.clusters[node.cluster].initial_cluster_state;
         }
-        self.start(node);
+        self.start_node(node);
     }
 
     pub(super) fn kill(&mut self, node: NodeInstance) {
@@ -100,7 +100,7 @@ impl LifecycleRun<'_, '_> {
     }
 
     /// Switches off a node that is no longer a member, and keeps its disk.
-    pub(super) fn retire(&mut self, node: NodeInstance) {
+    pub(super) fn retire_node(&mut self, node: NodeInstance) {
         self.kill(node);
         self.clusters[node.cluster].members.retain(|it| *it != node);
         self.disk_copies.retain(|(owner, _)| *owner != node);
@@ -137,15 +137,15 @@ impl LifecycleRun<'_, '_> {
             let founding_settings = (home.groups > 0).then_some(home.founding_config);
             let identity =
                 SimNodeIdentity { cluster: home.cluster, node_id: node.node_id, founding_settings };
-            machine.set_identity(identity, home.map);
-            self.start(node);
+            machine.set_identity(identity, home.shard_map);
+            self.start_node(node);
         }
-        let Some(&Process { conflicting_cluster: Some(rival), has_formatted_disk, .. }) =
+        let Some(&SimulatedProcess { rival_cluster: Some(rival), has_formatted_disk, .. }) =
             self.process(node)
         else {
             return Ok(());
         };
-        if rival.allows_start_over(has_formatted_disk) {
+        if rival.may_wipe_data_dir(has_formatted_disk) {
             self.record_event(node.cluster, "started-over");
             self.start_blank(node, InitialState::Auto);
         } else if self.is_member(node) {

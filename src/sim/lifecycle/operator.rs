@@ -24,7 +24,7 @@ impl LifecycleRun<'_, '_> {
         for node in nodes {
             self.start_blank(node, InitialState::Auto);
             let pause = self.random.u64(..800);
-            self.wait(pause)?;
+            self.run_for_millis(pause)?;
         }
         self.await_healthy(cluster)?;
         self.clusters[cluster].identity = self.world.nodes[&hosts[0]].identity.cluster;
@@ -56,7 +56,7 @@ impl LifecycleRun<'_, '_> {
         self.clusters[node.cluster].members.retain(|it| *it != node);
         self.edit_map(node.cluster, &PlacementOperation::Drain { node: node.node_id })?;
         self.edit_map(node.cluster, &PlacementOperation::RemoveNode { node: node.node_id })?;
-        self.retire(node);
+        self.retire_node(node);
         Ok(())
     }
 
@@ -79,7 +79,8 @@ impl LifecycleRun<'_, '_> {
             for (leader, members) in &groups {
                 let (group, operation) =
                     (members.group, GroupOperation::Replace { node: node_id, incarnation });
-                let core = ShardMap::home_core(group, run.world.nodes[&leader.host].core_count());
+                let core =
+                    ShardMap::core_of_group(group, run.world.nodes[&leader.host].core_count());
                 let input = Input::AdminGroup { ticket: 0, group, operation };
                 run.world.send_input(leader.host, core, input);
             }
@@ -104,7 +105,7 @@ impl LifecycleRun<'_, '_> {
             let answers = run.world.nodes.values_mut().flat_map(|it| it.replies.drain(..));
             for answer in answers.filter(|it| it.ticket == ticket) {
                 match answer.answer {
-                    AdminOutcome::Placement(Err(it)) if it.reason != GroupError::NoChange => {
+                    AdminOutcome::ShardMaster(Err(it)) if it.reason != GroupError::NoChange => {
                         obstacle = it.message;
                     }
                     _ => return Ok(()),

@@ -78,7 +78,7 @@ impl LifecycleRun<'_, '_> {
 
     /// Boots the retired nodes of all clusters with their old flags, if their hosts are unused.
     fn boot_retired_nodes(&mut self, _cluster: usize) -> Result<(), Failure> {
-        // Cancel any pending crash: a retired founder that found all initial nodes down would create a new cluster.
+        // Cancel any pending crash: if all initial nodes were down, a removed one that reboots would start a new cluster.
         self.pending_crash = None;
         let are_wiped = self.random.u8(..3) > 0;
         for (node, disk) in std::mem::take(&mut self.retired_nodes) {
@@ -86,7 +86,8 @@ impl LifecycleRun<'_, '_> {
                 self.retired_nodes.push((node, disk));
             } else if are_wiped && self.is_initial_node(node) {
                 self.record_event(node.cluster, "revive-wiped");
-                // Without a live initial node, only `--initial-cluster-state` distinguishes a retired node from a new one.
+                // A wiped node can learn from another initial node that the cluster exists. If none is left, it must be
+                // told with `--initial-cluster-state`, or it would act as a node of a new cluster.
                 let is_answered =
                     self.members(node.cluster).iter().any(|&it| self.is_initial_node(it));
                 let is_auto = is_answered && self.random.bool();
@@ -99,7 +100,7 @@ impl LifecycleRun<'_, '_> {
                 self.restart(node);
             }
         }
-        self.wait(STABILIZE_WAIT_MS)
+        self.run_for_millis(STABILIZE_WAIT_MS)
     }
 
     /// Wipes a member's disk, restarts the member with its usual flags, and readmits it.
@@ -116,7 +117,7 @@ impl LifecycleRun<'_, '_> {
             self.start_joining_node(node, self.newest_map(cluster).expect("all run").clone());
             return self.readmit(node);
         }
-        let state = self.clusters[cluster].initial_state;
+        let state = self.clusters[cluster].initial_cluster_state;
         self.start_blank(node, state);
         let founds_alone =
             state == InitialState::Auto && self.clusters[cluster].initial_nodes.len() == 1;
@@ -126,10 +127,10 @@ impl LifecycleRun<'_, '_> {
             let others: Vec<NodeInstance> =
                 self.members(cluster).into_iter().filter(|it| *it != node).collect();
             self.kill_all(&others);
-            self.wait(STABILIZE_WAIT_MS)?;
+            self.run_for_millis(STABILIZE_WAIT_MS)?;
             self.restart_all(&others);
         }
-        self.wait(STABILIZE_WAIT_MS)?;
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
         if self.process(node).is_none() {
             // The node refused to start because two clusters list it as a member, so stop the removed nodes that still run.
             self.stop_non_members();
@@ -139,37 +140,38 @@ impl LifecycleRun<'_, '_> {
     }
 
     fn roll_back_disk(&mut self, cluster: usize) -> Result<(), Failure> {
-        self.wait(1_000)?;
+        self.run_for_millis(1_000)?;
         let is_of_cluster = |&at: &usize| self.disk_copies[at].0.cluster == cluster;
         let copies: Vec<usize> = (0..self.disk_copies.len()).filter(is_of_cluster).collect();
         let (node, copy) =
             self.disk_copies.swap_remove(self.random.choice(copies).expect("one was just taken"));
         self.record_event(cluster, "roll-back");
-        // The restored node votes by its old log until a leader contacts it. With a lagging or former member, it could
-        // form a majority that lacks writes.
+        // A node restored from an old disk copy votes based on its outdated log until a leader contacts it. Together
+        // with a lagging or former member it could elect a leader that lacks writes, so stop former members.
         self.stop_non_members();
         self.kill(node);
-        // Usually pause client writes: they would trigger a snapshot, which hides undetected data loss from the rollback.
+        // Usually pause writes. They would trigger a snapshot that repairs the rolled-back disk, and so hide a failure
+        // to detect its data loss.
         self.clients.are_paused = self.random.u8(..4) > 0;
-        self.wait(STABILIZE_WAIT_MS)?;
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
         self.world.node_mut(node.host).remount(copy);
         self.restart(node);
-        if !self.members(cluster).into_iter().any(|other| self.trusts_map_from(node, other)) {
+        if !self.members(cluster).into_iter().any(|other| self.accepts_map_from(node, other)) {
             // The restored disk is too old for the node to recognize any member, so its data directory must be wiped.
             self.record_event(cluster, "outdated");
-            self.wait(STABILIZE_WAIT_MS)?;
+            self.run_for_millis(STABILIZE_WAIT_MS)?;
             return self.replace_disk(node);
         }
         if self.random.bool() {
             let pause = self.random.u64(..1_500);
-            self.wait(pause)?;
+            self.run_for_millis(pause)?;
             self.restart(node);
         }
         Ok(())
     }
 
     /// Whether `node` would accept a newer shard map from `other`: a known peer whose disk ID has not changed.
-    fn trusts_map_from(&self, node: NodeInstance, other: NodeInstance) -> bool {
+    fn accepts_map_from(&self, node: NodeInstance, other: NodeInstance) -> bool {
         let peering = self.process(node).expect("it was a member then").peering();
         let disk = self.process(other).expect("all run").incarnation;
         peering.nodes().contains_key(&other.node_id)
@@ -181,16 +183,16 @@ impl LifecycleRun<'_, '_> {
         let mut nodes = self.members(cluster);
         self.random.shuffle(&mut nodes);
         self.kill(nodes[0]);
-        self.await_service(&nodes[1..])?;
+        self.await_nodes_serving(&nodes[1..])?;
         self.clients.are_paused = true;
-        self.wait(STABILIZE_WAIT_MS)?;
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
         self.kill_all(&nodes);
         if self.world.node_mut(nodes[1].host).disk.lose_log_tail() {
             self.record_event(cluster, "lose-tail");
         }
         self.clients.are_paused = false;
         self.restart_all(&nodes[..2]);
-        self.wait(STABILIZE_WAIT_MS)?;
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
         self.restart_all(&nodes[2..]);
         self.schedule_random_faults(cluster);
         Ok(())
@@ -212,8 +214,8 @@ impl LifecycleRun<'_, '_> {
         }
         self.record_event(cluster, "lose-spares");
         self.kill_all(&spares);
-        self.wait(STABILIZE_WAIT_MS)?;
-        self.await_service(&holders)?;
+        self.run_for_millis(STABILIZE_WAIT_MS)?;
+        self.await_nodes_serving(&holders)?;
         for spare in spares {
             self.schedule_random_faults(cluster);
             if self.random.u8(..4) == 0 {
@@ -239,14 +241,14 @@ impl LifecycleRun<'_, '_> {
         }
         self.record_event(cluster, "rebuild");
         for node in self.members(cluster) {
-            self.retire(node);
+            self.retire_node(node);
         }
         // Do not boot the old initial nodes: once wiped, they would be indistinguishable from the new ones.
         let first_nodes = &self.clusters[cluster].initial_nodes;
         self.retired_nodes.retain(|(node, _)| !first_nodes.contains(node));
         let rebuilt = self.create_cluster(&hosts)?;
         if hosts.len() > 1 || self.random.bool() {
-            self.clusters[rebuilt].initial_state = InitialState::Existing;
+            self.clusters[rebuilt].initial_cluster_state = InitialState::Existing;
             self.restart_all(&self.members(rebuilt));
         }
         self.boot_retired_nodes(cluster)
@@ -257,7 +259,7 @@ impl LifecycleRun<'_, '_> {
         for node in self.members(cluster) {
             self.world.lose_power(node.host);
         }
-        self.wait(500)?;
+        self.run_for_millis(500)?;
         self.restart_all(&self.members(cluster));
         Ok(())
     }
@@ -272,7 +274,8 @@ impl LifecycleRun<'_, '_> {
         if self.random.bool() && route.0 != route.1 {
             self.world.env.network.cut_route(route);
             let after = Micros(self.random.u64(..3_000_000));
-            self.world.env.schedule_in(after, Event::EndFault(FaultEnd::RestoreLinks(vec![route])));
+            let heal = FaultEnd::RestoreLinks(vec![route]);
+            self.world.env.schedule_in(after, Event::EndFault(heal));
         }
     }
 

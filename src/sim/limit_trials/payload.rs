@@ -13,15 +13,15 @@ pub(crate) const FILLER_VALUE_BYTES: usize = 8 << 10;
 const CHURN_VALUE_BYTES: usize = 128 << 10;
 const INSTRUCTIONS_PER_CHURN: u64 = 16 << 10;
 
-/// The maximum instruction count that a test request spends on creating and deleting values. More would make the
-/// request too large for small log segments.
+/// The most instructions that a test request uses up by creating and deleting values. Using more takes more commands,
+/// and the request would no longer fit in a small log segment.
 const CHURN_INSTRUCTIONS_MAX: u64 = 4_000_000;
 
-/// The block size of a long string value. Tests write only the start of each block, so that the value is cheap to transfer.
+/// Long strings are stored in blocks of this size. Tests write only the start of each, to keep transfers cheap.
 const STRING_BLOCK_BYTES: usize = 16 << 10;
 
-/// The most execution time slices that a limit-testing request may need. More would dominate the simulation's time.
-pub(crate) const TIME_SLICES_MAX: u64 = 2_000;
+/// A request that tests resource limits may run for at most this many time slices, to keep simulations fast.
+pub(crate) const TIME_SLICES_PER_REQUEST_MAX: u64 = 2_000;
 
 /// The cap on the mean instruction count of a work-limit test: longer tests are proportionally rarer.
 const MEAN_INSTRUCTIONS_MAX: u64 = 250_000;
@@ -34,7 +34,7 @@ pub(super) enum RequestLimit {
     Instructions,
     Memory,
     /// The script was rejected because an earlier run of it in the same log entry exceeded a resource limit.
-    AlreadyExceeded,
+    ExceededEarlierInEntry,
 }
 
 /// The commands in a test request that approach or exceed one of the server's resource limits.
@@ -42,10 +42,10 @@ pub(super) enum RequestLimit {
 pub(crate) enum Payload {
     /// Creates a value and returns it with `GETDEL`, to test the reply limit.
     LargeReply { length: usize },
-    /// Creates a value with a single command, for a later `ConsumeValue` test.
+    /// Creates a value with a single command, for a later `ReadAndDeleteValue` test.
     CreateValue { length: usize },
     /// Reads and deletes the value of an earlier `CreateValue` test with a single command.
-    ConsumeValue { length: usize },
+    ReadAndDeleteValue { length: usize },
     /// Creates and deletes a value, to test the value size limit.
     Value { length: usize },
     /// Creates a long string, and also writes to one that is shared by all tests in the slot.
@@ -53,11 +53,11 @@ pub(crate) enum Payload {
     /// Uses a key of this length, to test the key size limit.
     Key { length: usize },
     /// Repeatedly creates and deletes a value, to test the per-request instruction limit.
-    CreateAndDelete { rounds: u64 },
+    ChurnLoop { rounds: u64 },
     /// Runs a loop in a Lua script, to test the instruction limit.
     ScriptLoop { rounds: u64 },
     /// Adds or deletes filler values, to test the memory limit.
-    MemoryFiller { first_index: usize, count: usize, is_insert: bool },
+    MemoryFiller { first_key_index: usize, count: usize, is_insert: bool },
 }
 
 impl RequestLimit {
@@ -70,7 +70,7 @@ impl RequestLimit {
             ("too much work for one call", Self::Instructions),
             (" instructions", Self::Instructions),
             ("OOM command not allowed", Self::Memory),
-            ("the same script has just exceeded", Self::AlreadyExceeded),
+            ("the same script has just exceeded", Self::ExceededEarlierInEntry),
         ];
         words.into_iter().find(|(words, _)| error.contains(words)).map(|(_, limit)| limit)
     }
@@ -80,7 +80,7 @@ impl RequestLimit {
             Self::ReplySize => "reply limit",
             Self::ValueSize => "value limit",
             Self::KeySize => "key limit",
-            Self::Instructions | Self::AlreadyExceeded => "work limit",
+            Self::Instructions | Self::ExceededEarlierInEntry => "work limit",
             Self::Memory => "memory limit",
         }
     }
@@ -91,21 +91,21 @@ impl Payload {
         let Limits { reply_max, work_max, time_slice_work, .. } = spec.limits;
         let values = spec.values_to_fill_memory();
         if values > 0 && random.bool() {
-            let (first_index, count) = (random.usize(..values), random.usize(1..=values / 2));
-            return Self::MemoryFiller { first_index, count, is_insert: random.u8(..4) > 0 };
+            let (first_key_index, count) = (random.usize(..values), random.usize(1..=values / 2));
+            return Self::MemoryFiller { first_key_index, count, is_insert: random.u8(..4) > 0 };
         }
         let (choice, step) = (random.u8(..16), random.usize(..3));
         let near = |limit: usize| limit - 1 + step;
         let work = [work_max / 32, random.u64(work_max / 4..=work_max), work_max + 1][step];
-        let is_cheap =
-            work <= TIME_SLICES_MAX * time_slice_work && random.u64(..work) < MEAN_INSTRUCTIONS_MAX;
+        let is_cheap = work <= TIME_SLICES_PER_REQUEST_MAX * time_slice_work
+            && random.u64(..work) < MEAN_INSTRUCTIONS_MAX;
         let bulk = near(reply_max) - bulk_overhead(reply_max);
         match choice {
             0 => Self::Value { length: near(VALUE_MAX) },
             1 => Self::Value { length: [VALUE_MAX + 1, 3 * VALUE_MAX, LONG_VALUE_MAX + 1][step] },
             2 => Self::Key { length: [KEY_MAX - 1, KEY_MAX, LONG_KEY_MAX + 1][step] },
             3 | 4 if is_cheap && work < CHURN_INSTRUCTIONS_MAX => {
-                Self::CreateAndDelete { rounds: work.div_ceil(INSTRUCTIONS_PER_CHURN) }
+                Self::ChurnLoop { rounds: work.div_ceil(INSTRUCTIONS_PER_CHURN) }
             }
             5 | 6 if is_cheap => Self::ScriptLoop { rounds: work },
             7 | 8 => Self::CreateValue { length: bulk },
@@ -123,7 +123,7 @@ impl Payload {
         match self {
             Self::LargeReply { length } => vec![make(key, length), take],
             Self::CreateValue { length } => vec![make(key, length)],
-            Self::ConsumeValue { .. } => vec![take],
+            Self::ReadAndDeleteValue { .. } => vec![take],
             Self::Value { length } => vec![make(key, length), delete],
             Self::LongString { length } => {
                 let shared = format!("{}}}long", key.split('}').next().unwrap_or_default());
@@ -133,12 +133,13 @@ impl Payload {
                 commands
             }
             Self::Key { length } => vec![format!("DEL {key}{}", "k".repeat(length - key.len()))],
-            Self::CreateAndDelete { rounds } => {
+            Self::ChurnLoop { rounds } => {
                 (0..rounds).flat_map(|_| [make(key, CHURN_VALUE_BYTES), delete.clone()]).collect()
             }
             Self::ScriptLoop { rounds } => vec![format!("SPIN {rounds}")],
-            Self::MemoryFiller { first_index, count, is_insert } => {
-                let keys = (first_index..first_index + count).map(|number| filler_key(key, number));
+            Self::MemoryFiller { first_key_index, count, is_insert } => {
+                let keys = (first_key_index..first_key_index + count)
+                    .map(|number| filler_key(key, number));
                 keys.map(|key| {
                     if is_insert { make(&key, FILLER_VALUE_BYTES) } else { format!("DEL {key}") }
                 })
@@ -153,13 +154,15 @@ impl Payload {
             Self::LargeReply { length } => {
                 length + bulk_overhead(length) + array_overhead(length) > limits.reply_max
             }
-            Self::ConsumeValue { length } => length + bulk_overhead(length) > limits.reply_max,
+            Self::ReadAndDeleteValue { length } => {
+                length + bulk_overhead(length) > limits.reply_max
+            }
             Self::Value { length } => length > LONG_VALUE_MAX,
             Self::Key { length } => length > LONG_KEY_MAX,
             Self::ScriptLoop { rounds } => rounds > limits.work_max,
             Self::CreateValue { .. }
             | Self::LongString { .. }
-            | Self::CreateAndDelete { .. }
+            | Self::ChurnLoop { .. }
             | Self::MemoryFiller { .. } => false,
         }
     }
@@ -167,16 +170,15 @@ impl Payload {
     /// Whether the request may be rejected for `limit`. Exact work costs are unspecified, so only requests with little
     /// work must succeed.
     pub(super) fn may_hit_limit(self, limit: RequestLimit, limits: &Limits) -> bool {
+        use RequestLimit::{Instructions, KeySize, ReplySize, ValueSize};
         match (limit, self) {
-            (RequestLimit::ReplySize, Self::LargeReply { .. } | Self::ConsumeValue { .. })
-            | (RequestLimit::ValueSize, Self::Value { .. })
-            | (RequestLimit::KeySize, Self::Key { .. }) => self.exceeds_limit(limits),
-            (RequestLimit::Instructions, Self::ScriptLoop { rounds }) => {
-                rounds > limits.work_max / 32
-            }
-            (RequestLimit::Instructions, Self::CreateAndDelete { rounds }) => rounds > 1,
-            (RequestLimit::Instructions, Self::Value { .. } | Self::MemoryFiller { .. })
-            | (RequestLimit::Memory | RequestLimit::AlreadyExceeded, _) => true,
+            (ReplySize, Self::LargeReply { .. } | Self::ReadAndDeleteValue { .. })
+            | (ValueSize, Self::Value { .. })
+            | (KeySize, Self::Key { .. }) => self.exceeds_limit(limits),
+            (Instructions, Self::ScriptLoop { rounds }) => rounds > limits.work_max / 32,
+            (Instructions, Self::ChurnLoop { rounds: repeat_count }) => repeat_count > 1,
+            (Instructions, Self::Value { .. } | Self::MemoryFiller { .. })
+            | (RequestLimit::Memory | RequestLimit::ExceededEarlierInEntry, _) => true,
             _ => false,
         }
     }

@@ -24,7 +24,7 @@ use fastrand::Rng;
 use sunstar_base::{Slot, Time};
 use sunstar_client::Reply;
 
-use self::operations::{BankOperation, ExpectedReply, KeyPrefixes, RoundKind, TOTAL_ELEMENTS};
+use self::operations::{BankOperation, BankRoundKind, ExpectedReply, KeyPrefixes, TOTAL_ELEMENTS};
 use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
@@ -37,14 +37,14 @@ const BANK_CLIENTS: usize = 5;
 const COMMANDS_PER_ROUND: u8 = 5;
 
 /// The interval between rounds of the bank workload, as a multiple of the other Redis clients' mean pause.
-pub(super) const INTERVAL_FACTOR: u64 = 2;
+pub(super) const ROUND_INTERVAL_FACTOR: u64 = 2;
 
 /// The errors with which a gateway rejects cross-group commands and scripts until it knows the cluster version.
 pub(super) const NOT_READY_ERRORS: [&str; 4] =
     ["CROSSSLOT", "ERR unknown command", "ERR scripts need", "ERR a script can use"];
 
 #[derive(Debug, Default)]
-pub(crate) struct Bank {
+pub(crate) struct BankWorkload {
     key_prefixes: KeyPrefixes,
     clients: Vec<BankClient>,
     /// The RNG seed that, with a workload round's number, selects the kind of operations in that round.
@@ -61,13 +61,13 @@ struct BankClient {
     sender: RetryingSender,
     expected_reply: ExpectedReply,
     /// The operation to send immediately, as a follow-up to the last reply.
-    follow_up: Option<BankOperation>,
+    follow_up_operation: Option<BankOperation>,
     /// How many of the client's writes were acknowledged: cross-slot transactions, then single-slot writes.
     acked_writes: [i64; 2],
     idle_until: Time,
 }
 
-impl Bank {
+impl BankWorkload {
     /// Creates the bank's clients. `tags` are the hash tags of the slots to share with other clients.
     pub(crate) fn new(
         next_client: &mut u64,
@@ -76,7 +76,7 @@ impl Bank {
         world: &mut World,
     ) -> Self {
         let key_prefixes = KeyPrefixes::new(tags);
-        world.register_used_slots(key_prefixes.all().map(|place| Slot::of_key(place.as_bytes())));
+        world.register_slots_with_keys(key_prefixes.all().map(|it| Slot::of_key(it.as_bytes())));
         let numbers = *next_client..*next_client + BANK_CLIENTS as u64;
         *next_client = numbers.end;
         let client = |id| BankClient {
@@ -84,7 +84,7 @@ impl Bank {
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
             expected_reply: ExpectedReply::ListElement,
-            follow_up: None,
+            follow_up_operation: None,
             acked_writes: [0; 2],
             idle_until: Time(0),
         };
@@ -101,7 +101,7 @@ impl Bank {
     }
 
     pub(crate) fn pending_command(&self) -> Option<&String> {
-        self.clients.iter().find_map(|it| it.sender.command.as_ref().map(|(command, _)| command))
+        self.clients.iter().find_map(|it| it.sender.pending_command())
     }
 
     /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
@@ -109,7 +109,7 @@ impl Bank {
         for at in 0..self.clients.len() {
             if let Some(pause_us) = pause_us
                 && self.clients[at].sender.command.is_none()
-                && let Some(activity) = self.next_operation(at, INTERVAL_FACTOR * pause_us, world)
+                && let Some(activity) = self.next_operation(at, pause_us, world)
             {
                 self.start_operation(at, activity, world.now());
             }
@@ -126,7 +126,7 @@ impl Bank {
         }
     }
 
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
@@ -134,7 +134,7 @@ impl Bank {
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == event.client()).expect("it has it");
         let caller = &mut self.clients[at].sender;
-        let Some(reply) = caller.handle(event, world, observed) else { return Ok(()) };
+        let Some(reply) = caller.handle_client_event(event, world, observed) else { return Ok(()) };
         let (command, began) = caller.command.take().expect("it was answered");
         if matches!(&reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)))
         {
@@ -151,26 +151,22 @@ impl Bank {
         Ok(())
     }
 
-    /// Picks an idle client's next operation, if one is due. A round starts every `period_us`.
-    fn next_operation(
-        &mut self,
-        at: usize,
-        period_us: u64,
-        world: &World,
-    ) -> Option<BankOperation> {
+    /// Picks an idle client's next operation, if one is due. A round lasts `ROUND_INTERVAL_FACTOR` mean pauses.
+    fn next_operation(&mut self, at: usize, pause_us: u64, world: &World) -> Option<BankOperation> {
         let (client, now) = (&mut self.clients[at], world.now());
-        if client.follow_up.is_some() || now < client.idle_until {
-            return client.follow_up.take();
+        if client.follow_up_operation.is_some() || now < client.idle_until {
+            return client.follow_up_operation.take();
         }
+        let period_us = ROUND_INTERVAL_FACTOR * pause_us;
         let number = now.0 / period_us;
-        let round_kind = RoundKind::choose(&mut Rng::with_seed(self.seed ^ number));
+        let round_kind = BankRoundKind::choose(&mut Rng::with_seed(self.seed ^ number));
         if !self.is_initialized || client.random.u8(..COMMANDS_PER_ROUND) == 0 {
             client.idle_until = Time((number + 1) * period_us);
         }
         if !self.is_initialized {
             return (at == 0).then_some(BankOperation::Initialize);
         }
-        // Whole-keyspace commands need a high instruction limit, and take too long if they must yield very often.
+        // Use whole-keyspace commands only if this run's instruction limit and time slices are large enough for them.
         let limits = world.spec.limits;
         let may_use_all = limits.work_max > 1_000_000 && limits.time_slice_work >= 1 << 12;
         Some(round_kind.pick_next(at, may_use_all, &mut client.random))
@@ -196,9 +192,9 @@ impl Bank {
             | BankOperation::ScanForMovingKey(..) => ExpectedReply::OneKeyFound,
             BankOperation::SetExpiring(place, _) => ExpectedReply::TtlSet(place),
             BankOperation::Persist(place) => ExpectedReply::PersistResult(place),
-            BankOperation::CheckPersisted(_, exists) => ExpectedReply::KeyExists(exists),
+            BankOperation::CheckKeyAfterPersist(_, exists) => ExpectedReply::KeyExists(exists),
         };
-        let command = self.key_prefixes.command(activity, at);
+        let command = self.key_prefixes.command_line_for(activity, at);
         let client = &mut self.clients[at];
         client.expected_reply = expected;
         client.sender.submit(command, activity.skips_exactly_once(), now);
@@ -237,11 +233,12 @@ impl Bank {
             }
             (ExpectedReply::OneKeyFound, Reply::Integer(1)) => Some("baton found"),
             (&ExpectedReply::TtlSet(place), Reply::Simple(_)) => {
-                client.follow_up = Some(BankOperation::Persist(place));
+                client.follow_up_operation = Some(BankOperation::Persist(place));
                 Some("loan made")
             }
             (&ExpectedReply::PersistResult(place), &Reply::Integer(kept @ (0 | 1))) => {
-                client.follow_up = Some(BankOperation::CheckPersisted(place, kept == 1));
+                client.follow_up_operation =
+                    Some(BankOperation::CheckKeyAfterPersist(place, kept == 1));
                 Some(if kept == 1 { "loan kept" } else { "loan expired" })
             }
             (&ExpectedReply::KeyExists(exists), &Reply::Integer(found)) => {

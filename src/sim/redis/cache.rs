@@ -21,8 +21,8 @@ use crate::world::World;
 
 /// The values that a connection has read and that were not invalidated since.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
-    values: BTreeMap<Vec<u8>, CacheItem>,
+pub(super) struct ClientSideCache {
+    values_by_key: BTreeMap<Vec<u8>, CacheItem>,
     audit_phase: AuditPhase,
 }
 
@@ -38,47 +38,47 @@ enum AuditPhase {
     #[default]
     Idle,
     CatchingUp(VecMap<GroupId, Index>),
-    FirstPing,
+    AwaitingFirstPong,
     BetweenPings,
-    SecondPing,
+    AwaitingSecondPong,
 }
 
-impl Cache {
+impl ClientSideCache {
     pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.values.contains_key(key)
+        self.values_by_key.contains_key(key)
     }
 
     pub(super) fn insert(&mut self, key: &[u8], length: usize, received_at: Time) {
         let item = CacheItem { length, received_at, is_stale: false };
-        self.values.entry(key.to_vec()).or_insert(item);
+        self.values_by_key.entry(key.to_vec()).or_insert(item);
     }
 
     /// Drops the keys of an invalidation message; null stands for all.
     pub(super) fn invalidate(&mut self, keys: &Reply) {
         match keys {
             Reply::Array(keys) => {
-                self.values.retain(|key, _| !keys.contains(&Reply::Bulk(key.clone())));
+                self.values_by_key.retain(|key, _| !keys.contains(&Reply::Bulk(key.clone())));
             }
-            _ => self.values.clear(),
+            _ => self.values_by_key.clear(),
         }
     }
 
     /// Advances the check for lost invalidations. Returns whether to send a `PING`.
     pub(super) fn audit(&mut self, node: NodeId, world: &World, observed: &Observations) -> bool {
         if let AuditPhase::Idle = self.audit_phase {
-            for (key, copy) in &mut self.values {
+            for (key, copy) in &mut self.values_by_key {
                 copy.is_stale = observed.is_value_stale(key, copy.length, copy.received_at);
             }
-            if self.values.values().any(|copy| copy.is_stale) {
+            if self.values_by_key.values().any(|copy| copy.is_stale) {
                 self.audit_phase =
                     AuditPhase::CatchingUp(world.invariants.client_visible_index.clone());
             }
         }
         self.audit_phase = match &self.audit_phase {
             AuditPhase::CatchingUp(applied) if is_node_caught_up(world, node, applied) => {
-                AuditPhase::FirstPing
+                AuditPhase::AwaitingFirstPong
             }
-            AuditPhase::BetweenPings => AuditPhase::SecondPing,
+            AuditPhase::BetweenPings => AuditPhase::AwaitingSecondPong,
             _ => return false,
         };
         true
@@ -86,9 +86,10 @@ impl Cache {
 
     /// Handles a reply to one of the cache check's two `PING`s. After the second, no stale value may remain cached.
     pub(super) fn handle_pong(&mut self) -> Result<(), Violation> {
-        if let AuditPhase::FirstPing = std::mem::take(&mut self.audit_phase) {
+        if let AuditPhase::AwaitingFirstPong = std::mem::take(&mut self.audit_phase) {
             self.audit_phase = AuditPhase::BetweenPings;
-        } else if let Some((key, copy)) = self.values.iter().find(|(_, copy)| copy.is_stale) {
+        } else if let Some((key, copy)) = self.values_by_key.iter().find(|(_, copy)| copy.is_stale)
+        {
             let detail = format!("{}: {copy:?}", key.escape_ascii());
             return Err(("a cached value is not invalidated", detail));
         }

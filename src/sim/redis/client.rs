@@ -3,13 +3,14 @@
 use sunstar_base::collections::VecMap;
 use sunstar_base::{ClusterVersion, ConnectionId, Micros, NodeId, Sequence, SessionId, Slot, Time};
 use sunstar_client::Reply;
+use sunstar_history::Outcome::{Rejected, Unknown};
 use sunstar_history::{Begun, Operation, Outcome, Record};
 
-use super::cache::Cache;
+use super::cache::ClientSideCache;
 use super::connection::{Connection, PendingReply};
 use super::observations::Observations;
-use super::request::{Request, RequestMode, encode_command, is_refusal};
-use crate::client::{LOCAL_ID_BITS, Records};
+use super::request::{Request, RequestForm, encode_command, is_refusal};
+use crate::client::{CommandHistory, PER_CLIENT_CONN_ID_BITS};
 use crate::environment::flip_bit;
 use crate::packet::Port;
 use crate::probes::Violation;
@@ -20,7 +21,7 @@ const ATTEMPTS_MAX: u32 = 7;
 
 /// The odds (one in N) of each client fault: disconnecting right after sending a pipeline, and sending garbage on a
 /// separate connection.
-const FAULT_ONE_IN: u32 = 25;
+const CLIENT_FAULT_ONE_IN: u32 = 25;
 
 #[derive(Debug)]
 pub(crate) struct RedisClient {
@@ -28,7 +29,7 @@ pub(crate) struct RedisClient {
     generator: CommandGenerator,
     random: fastrand::Rng,
     connections: VecMap<NodeId, Connection>,
-    last_connection: ConnectionId,
+    last_connection_id: ConnectionId,
     /// The node for each slot, learned from `MOVED`. Other slots go to `default_node`.
     routes: VecMap<Slot, NodeId>,
     default_node: Option<NodeId>,
@@ -39,7 +40,7 @@ pub(crate) struct RedisClient {
     /// The earliest time at which the client may send its next pipeline of commands.
     idle_until: Time,
     /// The history records of completed commands that the simulation has not collected yet.
-    pub(crate) records: Records,
+    pub(crate) records: CommandHistory,
 }
 
 impl RedisClient {
@@ -49,13 +50,13 @@ impl RedisClient {
             generator: CommandGenerator::new(id, random.fork()),
             random,
             connections: VecMap::new(),
-            last_connection: ConnectionId(id << LOCAL_ID_BITS),
+            last_connection_id: ConnectionId(id << PER_CLIENT_CONN_ID_BITS),
             routes: VecMap::new(),
             default_node: None,
             backlog: Vec::new(),
             session: None,
             idle_until: Time(0),
-            records: Records::new(),
+            records: CommandHistory::new(),
         }
     }
 
@@ -69,19 +70,19 @@ impl RedisClient {
     /// Queues one operation, or several as a transaction.
     pub(crate) fn submit(&mut self, mut operations: Vec<(Vec<u8>, Operation)>, now: Time) {
         let form = match (&operations[..], &mut self.session) {
-            ([(_, Operation::CompareAndSet { .. })], _) => RequestMode::Watch,
+            ([(_, Operation::CompareAndSet { .. })], _) => RequestForm::Watch,
             ([(_, operation)], Some((session, sequence)))
                 if !operation.is_read() && self.random.u32(..3) == 0 =>
             {
                 *sequence += 1;
-                RequestMode::ExactlyOnce(session.clone(), *sequence)
+                RequestForm::ExactlyOnce(session.clone(), *sequence)
             }
-            ([_], _) => RequestMode::Plain,
+            ([_], _) => RequestForm::Plain,
             _ => {
                 operations.retain(|(_, it)| {
                     !matches!(it, Operation::Compare { .. } | Operation::CompareAndSet { .. })
                 });
-                RequestMode::Transaction
+                RequestForm::Transaction
             }
         };
         let begun = |(key, operation)| Begun { client: self.id, key, operation, invoked: now };
@@ -111,7 +112,7 @@ impl RedisClient {
         let mut lost = Vec::new();
         for (&node, connection) in &mut self.connections {
             if let Some(mut request) = connection.pending_cas.take_if(|it| it.due_at <= now) {
-                (request.form, request.commands[0].invoked) = (RequestMode::ExecAfterWatch, now);
+                (request.form, request.commands[0].invoked) = (RequestForm::ExecAfterWatch, now);
                 connection.send(request);
             }
             if connection.cache.as_mut().is_some_and(|cache| cache.audit(node, world, observed)) {
@@ -119,7 +120,8 @@ impl RedisClient {
             }
             let sends = connection.flush(world);
             let is_gone = connection.is_node_retired(world);
-            if is_gone || sends && workload.is_some() && self.random.u32(..FAULT_ONE_IN) == 0 {
+            if is_gone || sends && workload.is_some() && self.random.u32(..CLIENT_FAULT_ONE_IN) == 0
+            {
                 lost.push(node);
             }
         }
@@ -133,7 +135,7 @@ impl RedisClient {
         }
     }
 
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
@@ -151,15 +153,15 @@ impl RedisClient {
                         (PendingReply::Request(request), _) => {
                             self.complete_request(node, now, request, &replies, observed)?;
                         }
-                        (PendingReply::Session, [Reply::Bulk(session)]) => {
+                        (PendingReply::SessionToken, [Reply::Bulk(session)]) => {
                             _ = self.session.get_or_insert((session.clone(), 0));
                         }
-                        (PendingReply::Tracking, [Reply::Simple(_)]) => {
-                            self.connection(node).cache = Some(Cache::default());
+                        (PendingReply::ClientTrackingAck, [Reply::Simple(_)]) => {
+                            self.connection(node).cache = Some(ClientSideCache::default());
                         }
                         (PendingReply::Pong, _) => {
                             let cache = self.connection(node).cache.as_mut();
-                            cache.map_or(Ok(()), Cache::handle_pong)?;
+                            cache.map_or(Ok(()), ClientSideCache::handle_pong)?;
                         }
                         _ => {}
                     }
@@ -174,18 +176,18 @@ impl RedisClient {
     fn begin_pipeline(&mut self, workload: &Workload, world: &mut World) {
         let home = self.default_node(world);
         if self.session.is_none() {
-            self.connect(home, world).queue_command("SESSION OPEN", PendingReply::Session);
+            self.connect(home, world).queue_command("SESSION OPEN", PendingReply::SessionToken);
         }
         for _ in 0..self.random.usize(1..=workload.in_flight_max) {
             let operations = self.generator.generate(workload);
-            // Skip reads of cached keys: a new read would hide that the node has stopped tracking the key.
+            // Do not read keys in the client-side cache. A read re-enables tracking, which would hide lost tracking.
             let mut caches = self.connections.values().filter_map(|it| it.cache.as_ref());
             if !matches!(&operations[..], [(key, Operation::Get)] if caches.any(|it| it.contains(key)))
             {
                 self.submit(operations, world.now());
             }
         }
-        if self.random.u32(..FAULT_ONE_IN) == 0 {
+        if self.random.u32(..CLIENT_FAULT_ONE_IN) == 0 {
             self.send_garbage(home, world);
         }
         // Sometimes pause only briefly, so that a pipeline arrives while the previous one is executing.
@@ -202,22 +204,22 @@ impl RedisClient {
             encode_command(&[b"INCRBY", b"garbage", b"1"], &mut bytes);
         }
         flip_bit(&mut bytes, &mut self.random);
-        self.last_connection.0 += 1;
-        world.connect(self.last_connection, &Port::Redis.address(node));
-        world.send_uncorrupted(self.last_connection, &bytes);
-        world.close(self.last_connection);
+        self.last_connection_id.0 += 1;
+        world.connect(self.last_connection_id, &Port::Redis.address(node));
+        world.send_uncorrupted(self.last_connection_id, &bytes);
+        world.close(self.last_connection_id);
     }
 
     fn dispatch(&mut self, mut request: Request, world: &mut World) {
         let node =
             self.routes.get(&request.slot()).copied().unwrap_or_else(|| self.default_node(world));
         let connection = self.connect(node, world);
-        if matches!(request.form, RequestMode::Watch | RequestMode::Transaction)
+        if matches!(request.form, RequestForm::Watch | RequestForm::Transaction)
             && connection.is_watching()
         {
             return self.backlog.push(request);
         }
-        // In cluster version 1, `WATCH` misses a key that is created and deleted again, so only the write is checked.
+        // Use a plain write instead of compare-and-set: in cluster version 1, `WATCH` misses a create followed by a delete.
         if let Operation::CompareAndSet { value, .. } = &request.commands[0].operation
             && !watches_absent_keys(request.slot(), world)
         {
@@ -244,16 +246,16 @@ impl RedisClient {
             ("a Redis command has a reply that does not fit it", detail)
         };
         match (&request.form, replies) {
-            (RequestMode::Watch, [Reply::Error(error), _]) | (_, [.., Reply::Error(error)]) => {
+            (RequestForm::Watch, [Reply::Error(error), _]) | (_, [.., Reply::Error(error)]) => {
                 let is_uncertain = error.starts_with("UNCERTAIN") && !request.is_read();
                 if !is_uncertain && !is_refusal(error) {
                     return Err(unfit(&request));
                 }
-                if request.form == RequestMode::Watch {
+                if request.form == RequestForm::Watch {
                     self.connection(node).queue_command("UNWATCH", PendingReply::Ignored);
                 }
                 if let Some(moved) = error.strip_prefix(&format!("MOVED {} ", request.slot())) {
-                    let Some((to, Port::Redis)) = Port::resolve(moved) else {
+                    let Some((to, Port::Redis)) = Port::parse_address(moved) else {
                         return Err(unfit(&request));
                     };
                     observed.count("moved");
@@ -261,7 +263,7 @@ impl RedisClient {
                 }
                 self.retry(request, is_uncertain, error, now);
             }
-            (RequestMode::Watch, [Reply::Simple(_), held @ (Reply::Bulk(_) | Reply::Null)]) => {
+            (RequestForm::Watch, [Reply::Simple(_), held @ (Reply::Bulk(_) | Reply::Null)]) => {
                 let operation = &mut request.commands[0].operation;
                 if let Operation::CompareAndSet { expected, .. } = operation {
                     *expected =
@@ -270,7 +272,7 @@ impl RedisClient {
                 request.due_at = now + Micros(1 << self.random.u32(8..21));
                 self.connection(node).pending_cas = Some(request);
             }
-            (RequestMode::ExecAfterWatch, [.., Reply::Null]) => {
+            (RequestForm::ExecAfterWatch, [.., Reply::Null]) => {
                 observed.count("aborted");
                 self.record_failure(request, "a watched key changed", now);
             }
@@ -278,8 +280,8 @@ impl RedisClient {
                 let answers = replies.last().and_then(|reply| request.decode_answers(reply));
                 let answers = answers.ok_or_else(|| unfit(&request))?;
                 observed.count(match request.form {
-                    RequestMode::ExecAfterWatch => "committed",
-                    RequestMode::ExactlyOnce(..) if request.may_have_run => "repeated",
+                    RequestForm::ExecAfterWatch => "committed",
+                    RequestForm::ExactlyOnce(..) if request.may_have_run => "repeated",
                     _ => "applied",
                 });
                 for (command, answer) in request.commands.into_iter().zip(answers) {
@@ -302,11 +304,11 @@ impl RedisClient {
     /// Sends a request again later, if that is safe.
     fn retry(&mut self, mut request: Request, may_have_run: bool, reason: &str, now: Time) {
         request.may_have_run |=
-            may_have_run && !request.is_read() && request.form != RequestMode::Watch;
+            may_have_run && !request.is_read() && request.form != RequestForm::Watch;
         request.attempts += 1;
         let is_safe = match request.form {
-            RequestMode::ExactlyOnce(..) => true,
-            RequestMode::ExecAfterWatch => false,
+            RequestForm::ExactlyOnce(..) => true,
+            RequestForm::ExecAfterWatch => false,
             _ => !request.may_have_run,
         };
         if !is_safe || request.attempts == ATTEMPTS_MAX {
@@ -318,11 +320,7 @@ impl RedisClient {
 
     fn record_failure(&mut self, request: Request, reason: &str, now: Time) {
         let reason = reason.to_owned();
-        let outcome = if request.may_have_run {
-            Outcome::Unknown { reason }
-        } else {
-            Outcome::Rejected { reason }
-        };
+        let outcome = if request.may_have_run { Unknown { reason } } else { Rejected { reason } };
         let record = |it| history_record(it, outcome.clone(), now);
         self.records.extend(request.commands.into_iter().map(record));
     }
@@ -335,16 +333,16 @@ impl RedisClient {
 
     fn connect(&mut self, node: NodeId, world: &mut World) -> &mut Connection {
         self.connections.entry(node).or_insert_with(|| {
-            self.last_connection.0 += 1;
-            let mut connection = Connection::open(self.last_connection, node, world);
+            self.last_connection_id.0 += 1;
+            let mut connection = Connection::open(self.last_connection_id, node, world);
             if self.random.u32(..4) == 0 {
                 connection.queue_command("READONLY", PendingReply::Ignored);
             }
             if self.random.bool() {
                 let mode = if self.random.u32(..4) == 0 { " BCAST" } else { "" };
                 connection.queue_command("HELLO 3", PendingReply::Ignored);
-                connection
-                    .queue_command(&format!("CLIENT TRACKING ON{mode}"), PendingReply::Tracking);
+                let command = format!("CLIENT TRACKING ON{mode}");
+                connection.queue_command(&command, PendingReply::ClientTrackingAck);
             }
             connection
         })
@@ -372,7 +370,7 @@ impl RedisClient {
 
 /// Whether the owner of `slot` runs a cluster version in which `WATCH` also tracks absent keys.
 fn watches_absent_keys(slot: Slot, world: &World) -> bool {
-    let owner = world.map().group_of(slot);
+    let owner = world.shard_map().group_of(slot);
     let mut groups = world.reactors().flat_map(|it| it.status(false).groups);
     groups.any(|it| it.group == owner && ClusterVersion(it.version).rules().marks_absent_keys())
 }

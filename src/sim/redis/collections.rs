@@ -31,7 +31,7 @@ const ZSET_QUEUE: &str = "ranked{other}";
 #[derive(Debug, Default)]
 pub(crate) struct CollectionClients {
     clients: VecMap<u64, Client>,
-    queues: VecMap<&'static str, Queue>,
+    queue_histories: VecMap<&'static str, Queue>,
 }
 
 #[derive(Debug)]
@@ -47,14 +47,14 @@ struct Client {
     pops_skip_exactly_once: bool,
     /// The commands queued for the end of the run.
     final_commands: VecDeque<String>,
-    push_count: u64,
+    pushed_element_count: u64,
     idle_until: Time,
 }
 
 impl CollectionClients {
     /// Creates the clients, numbering them from `next_client`.
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        world.register_used_slots(PER_CLIENT_KEYS.map(|key| Slot::of_key(key.as_bytes())));
+        world.register_slots_with_keys(PER_CLIENT_KEYS.map(|key| Slot::of_key(key.as_bytes())));
         let pops_skip_exactly_once = random.u8(..3) == 0;
         let clients = PER_CLIENT_KEYS.map(|key| {
             let id = *next_client;
@@ -67,12 +67,12 @@ impl CollectionClients {
                 is_producer: key == PER_CLIENT_KEYS[0],
                 pops_skip_exactly_once,
                 final_commands: VecDeque::new(),
-                push_count: 0,
+                pushed_element_count: 0,
                 idle_until: Time(0),
             };
             (id, client)
         });
-        Self { clients: VecMap::from_iter(clients), queues: VecMap::new() }
+        Self { clients: VecMap::from_iter(clients), queue_histories: VecMap::new() }
     }
 
     /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
@@ -81,18 +81,19 @@ impl CollectionClients {
     }
 
     /// Handles an event, if it belongs to a collections client.
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
         let Some(client) = self.clients.get_mut(&event.client()) else { return Ok(()) };
-        let Some(reply) = client.sender.handle(event, world, observed) else { return Ok(()) };
-        let (command, began) = client.sender.command.take().expect("it was answered");
+        let sender = &mut client.sender;
+        let Some(reply) = sender.handle_client_event(event, world, observed) else { return Ok(()) };
+        let (command, began) = sender.command.take().expect("it was answered");
         if let Some(key) = queue_key_of(&command) {
-            self.queues.entry(key).or_default().unanswered_pops +=
-                client.sender.unanswered_attempts;
+            self.queue_histories.entry(key).or_default().unanswered_pops +=
+                sender.unanswered_attempts;
         }
         match &reply {
             // Ignore the error: the group's cluster version does not support the command yet.
@@ -109,14 +110,13 @@ impl CollectionClients {
                 ("a collection differs from its model", detail)
             });
         };
-        let queue = self.queues.entry(key).or_default();
+        let queue = self.queue_histories.entry(key).or_default();
         if !command.contains("POP") {
             let element = command.rsplit(' ').next().and_then(|word| word.parse().ok());
             queue.pushes.insert(element.expect("it ends in the element"), span);
         } else if let Some(first) = actual.first() {
-            if queue.pushes.get(first).is_none_or(|push| push.start > began)
-                && command.starts_with('B')
-            {
+            let was_pushed_later = queue.pushes.get(first).is_none_or(|push| push.start > began);
+            if was_pushed_later && command.starts_with('B') {
                 observed.count("woken");
             }
             // A sorted set's reply has each element twice: as member and as score.
@@ -156,13 +156,13 @@ impl CollectionClients {
 
     /// Checks the queues' histories. Call after `audit` has emptied the queues.
     pub(crate) fn check(&self) -> Result<(), Violation> {
-        self.queues.iter().try_for_each(|(&key, queue)| queue.check(key == LIST_QUEUE))
+        self.queue_histories.iter().try_for_each(|(&key, queue)| queue.check(key == LIST_QUEUE))
     }
 }
 
 impl Client {
     fn command(&self) -> Option<&String> {
-        self.sender.command.as_ref().map(|(command, _)| command)
+        self.sender.pending_command()
     }
 
     fn poll(&mut self, pause_us: Option<u64>, world: &mut World) {
@@ -194,8 +194,9 @@ impl Client {
     }
 
     fn push_command(&mut self, key: &str) -> String {
-        self.push_count += 1;
-        let element = format!("{}{:06}{}", self.random.u8(1..10), self.push_count, self.id);
+        self.pushed_element_count += 1;
+        let element =
+            format!("{}{:06}{}", self.random.u8(1..10), self.pushed_element_count, self.id);
         if key == LIST_QUEUE {
             format!("RPUSH {key} {element}")
         } else {

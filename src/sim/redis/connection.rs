@@ -6,9 +6,9 @@ use sunstar_base::{ConnectionId, NodeId};
 use sunstar_client::Reply;
 use sunstar_wire::resp::{ReadError, Reader, Token};
 
-use super::cache::Cache;
+use super::cache::ClientSideCache;
 use super::observations::Observations;
-use super::request::{Request, RequestMode, encode_command};
+use super::request::{Request, RequestForm, encode_command};
 use crate::node::Membership;
 use crate::packet::Port;
 use crate::world::World;
@@ -28,15 +28,15 @@ pub(super) struct Connection {
     /// A compare-and-set that has finished `WATCH` and `GET`, but not yet sent its transaction.
     pub(super) pending_cas: Option<Request>,
     /// The client-side cache, once the node has accepted `CLIENT TRACKING`.
-    pub(super) cache: Option<Cache>,
+    pub(super) cache: Option<ClientSideCache>,
 }
 
 /// The kind of request that a pending reply belongs to.
 #[derive(Debug)]
 pub(super) enum PendingReply {
     Request(Request),
-    Session,
-    Tracking,
+    SessionToken,
+    ClientTrackingAck,
     Pong,
     Ignored,
 }
@@ -84,7 +84,7 @@ impl Connection {
     pub(super) fn is_watching(&self) -> bool {
         self.pending_cas.is_some()
             || self.pending_replies.iter().any(|(it, _)| {
-                matches!(it, PendingReply::Request(Request { form: RequestMode::Watch, .. }))
+                matches!(it, PendingReply::Request(Request { form: RequestForm::Watch, .. }))
             })
     }
 

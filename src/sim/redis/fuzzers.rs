@@ -16,7 +16,7 @@ use sunstar_commands::{CommandTip, Flags};
 use sunstar_generator::{self as generator, GeneratedCommand};
 use sunstar_kv::{Command, Machine, Operation, Position};
 
-use super::bank::{INTERVAL_FACTOR, NOT_READY_ERRORS};
+use super::bank::{NOT_READY_ERRORS, ROUND_INTERVAL_FACTOR};
 use super::observations::Observations;
 use super::sender::RetryingSender;
 use crate::probes::Violation;
@@ -28,7 +28,7 @@ const FUZZER_COUNT: u64 = 2;
 const PIPELINE_HASH_TAGS: [&str; 2] = ["{leg0}", "{leg4}"];
 
 /// The reference state machine's fixed time. No generated timestamp is near it or near the cluster's time.
-const REFERENCE_TIME: WallTime = WallTime(1_700_000_000_000_000);
+const REFERENCE_MODEL_TIME: WallTime = WallTime(1_700_000_000_000_000);
 
 /// Command names and options with clock-dependent replies. Expiry times count too, since a TTL measures elapsed time.
 const CLOCK_DEPENDENT_WORDS: [&str; 6] =
@@ -40,8 +40,8 @@ const FILL_SCRIPT: &str = "local at = 1
 
 const PCALL: &str = "return redis.pcall(unpack(ARGV))";
 
-/// A script that deletes the keys and returns a digest of them, since `ONCE` stores replies and memory may be low.
-/// Streams and hashes with field TTLs are not dumped, because their dumps contain clock-dependent timestamps.
+/// A script that deletes the keys and returns a hash of their values, which keeps the reply that `ONCE` stores small.
+/// It avoids `DUMP` for streams and for hashes with field TTLs, whose dumps contain clock-dependent timestamps.
 const DIGEST_SCRIPT: &str = "local all = ''
     for database = 0, 1 do redis.call('select', database) for _, key in ipairs(KEYS) do
     local value = redis.call('dump', key)
@@ -72,11 +72,11 @@ struct CommandFuzzer {
 }
 
 struct FuzzRound {
-    sample: GeneratedCommand,
+    generated_command: GeneratedCommand,
     /// The remaining steps, each with its command line and the reference state machine's reply.
     steps: VecDeque<(FuzzStep, String, Reply)>,
     /// Whether the keys' contents have become unknown, so that replies cannot be checked.
-    is_state_unknown: bool,
+    are_key_contents_unknown: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl Fuzzers {
         *next_client = numbers.end;
         let fuzzer = |id| {
             let mut machine = Machine::new(GroupId(1), &slots);
-            machine.begin_entry(Index(1), Term(1), REFERENCE_TIME);
+            machine.begin_entry(Index(1), Term(1), REFERENCE_MODEL_TIME);
             let session = machine.open_session(0).expect("it is the first");
             CommandFuzzer {
                 id,
@@ -120,7 +120,7 @@ impl Fuzzers {
     }
 
     pub(crate) fn pending_command(&self) -> Option<&String> {
-        self.fuzzers.iter().find_map(|it| it.sender.command.as_ref().map(|(command, _)| command))
+        self.fuzzers.iter().find_map(|it| it.sender.pending_command())
     }
 
     /// Sends the requests that are due. Starts new commands only if `pause_us`, the mean pause, is given.
@@ -130,13 +130,14 @@ impl Fuzzers {
                 && fuzzer.sender.command.is_none()
                 && fuzzer.idle_until <= world.now()
             {
-                fuzzer.begin_step(&self.key_prefixes, INTERVAL_FACTOR * pause_us, world.now());
+                let period_us = ROUND_INTERVAL_FACTOR * pause_us;
+                fuzzer.send_next_command(&self.key_prefixes, period_us, world.now());
             }
             fuzzer.sender.poll(fuzzer.idle_until, world);
         }
     }
 
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
@@ -144,10 +145,11 @@ impl Fuzzers {
     ) -> Result<(), Violation> {
         let CommandFuzzer { sender, round, .. } =
             self.fuzzers.iter_mut().find(|it| it.id == event.client()).expect("it has it");
-        let Some(reply) = sender.handle(event, world, observed) else { return Ok(()) };
+        let Some(reply) = sender.handle_client_event(event, world, observed) else { return Ok(()) };
         sender.command = None;
         let round = round.as_mut().expect("a command belongs to a round");
-        round.is_state_unknown |= sender.unanswered_attempts > 0 && !round.sample.command.is_read();
+        round.are_key_contents_unknown |=
+            sender.unanswered_attempts > 0 && !round.generated_command.command.is_read();
         round.check_reply(&reply, observed)
     }
 }
@@ -155,7 +157,7 @@ impl Fuzzers {
 impl CommandFuzzer {
     /// Sends the fuzzer's next command. The random command is timed to overlap the bank workload's transactions, which
     /// start every `period_us`.
-    fn begin_step(&mut self, places: &[String], period_us: u64, now: Time) {
+    fn send_next_command(&mut self, places: &[String], period_us: u64, now: Time) {
         let round = self.round.take().filter(|round| !round.steps.is_empty());
         let round = round.unwrap_or_else(|| self.random_round(places));
         let (step, line, _) = &self.round.insert(round).steps[0];
@@ -184,7 +186,7 @@ impl CommandFuzzer {
         for (number, key) in keys.iter().enumerate() {
             let content = match random.u8(..8) {
                 0 | 1 => continue,
-                2 => sample.fixture.of_other_type(),
+                2 => sample.fixture.with_other_redis_type(),
                 _ => sample.fixture,
             };
             for words in content.setup_commands(key, number) {
@@ -202,7 +204,8 @@ impl CommandFuzzer {
         ];
         let steps = steps
             .map(|(step, words)| (step, words.join(" "), self.expected_reply(&keys[0], &words)));
-        FuzzRound { sample, steps: steps.into(), is_state_unknown: false }
+        let steps = VecDeque::from(steps);
+        FuzzRound { generated_command: sample, steps, are_key_contents_unknown: false }
     }
 
     /// Executes a command on the reference state machine.
@@ -211,11 +214,11 @@ impl CommandFuzzer {
         let call = &Scope::ACROSS.around(&[call_of(name), call_of(&words[1..])].concat());
         let (machine, session) = &mut self.reference_model;
         let index = machine.applied().0.next();
-        machine.begin_entry(index, Term(1), REFERENCE_TIME);
+        machine.begin_entry(index, Term(1), REFERENCE_MODEL_TIME);
         let (sequence, slot) = (Sequence(index.0), Slot::of_key(key.as_bytes()));
         let command = Command { sequence, operation: Operation::Call { slot, call } };
         let mut batch = machine.begin_batch(*session, sequence).expect("its time stands still");
-        let stored = batch.apply(Position { index, position: 0 }, Some(command)).reply;
+        let stored = batch.apply(Position { index, within_entry: 0 }, Some(command)).reply;
         let mut bytes = Vec::new();
         convert(&stored.expect("nothing is in its way"), Protocol::Resp2, &mut bytes)
             .expect("a group writes whole replies");
@@ -226,15 +229,16 @@ impl CommandFuzzer {
 impl FuzzRound {
     fn check_reply(&mut self, reply: &Reply, observed: &mut Observations) -> Result<(), Violation> {
         let (step, line, expected) = self.steps.pop_front().expect("it was sent");
-        // If this gateway is not ready, the keys' state is unknown: an earlier attempt may have run through another node.
-        self.is_state_unknown |= matches!(reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)));
-        if self.is_state_unknown {
+        // After a "not ready" error the keys' values are unknown: an earlier try may have run through another node.
+        self.are_key_contents_unknown |= matches!(reply, Reply::Error(error) if NOT_READY_ERRORS.iter().any(|it| error.starts_with(it)));
+        if self.are_key_contents_unknown {
             return Ok(());
         }
-        let has_tip = |tip| self.sample.command.tips.contains(&CommandTip(tip));
+        let sample = &self.generated_command;
+        let has_tip = |tip| sample.command.tips.contains(&CommandTip(tip));
         let tells_times =
-            self.sample.words.iter().any(|word| CLOCK_DEPENDENT_WORDS.contains(&word.as_str()));
-        let writes_at_random = self.sample.has_random_result() && !self.sample.command.is_read();
+            sample.words.iter().any(|it| CLOCK_DEPENDENT_WORDS.contains(&it.as_str()));
+        let writes_at_random = sample.has_random_result() && !sample.command.is_read();
         let is_right = match (step, reply, &expected) {
             (_, Reply::Error(_), _) | (_, _, Reply::Error(_)) => *reply == expected,
             (FuzzStep::RunCommand, ..) if has_tip("nondeterministic_output") || tells_times => true,
@@ -247,8 +251,7 @@ impl FuzzRound {
             _ => *reply == expected,
         };
         if !is_right {
-            let detail =
-                format!("{step:?} of {:?}: {line}: {reply:?}, not {expected:?}", self.sample);
+            let detail = format!("{step:?} of {sample:?}: {line}: {reply:?}, not {expected:?}");
             return Err(("a drawn command does not do what it would undisturbed", detail));
         }
         if step == FuzzStep::DigestKeys {

@@ -9,7 +9,7 @@ use sunstar_client::Reply;
 
 use super::connection::{Connection, PendingReply};
 use super::observations::Observations;
-use crate::client::LOCAL_ID_BITS;
+use crate::client::PER_CLIENT_CONN_ID_BITS;
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
@@ -41,8 +41,9 @@ impl HalfCloseClients {
         closes_on_connect: bool,
         world: &mut World,
     ) -> ConnectionId {
-        let id =
-            ConnectionId((self.client_number << LOCAL_ID_BITS) + self.connections.len() as u64);
+        let id = ConnectionId(
+            (self.client_number << PER_CLIENT_CONN_ID_BITS) + self.connections.len() as u64,
+        );
         let mut connection = Connection::open(id, self.node, world);
         for command in commands {
             connection.queue_command(command, PendingReply::Ignored);
@@ -53,7 +54,7 @@ impl HalfCloseClients {
     }
 
     /// Handles an event, and returns whether it belonged to a half-closing client.
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
@@ -77,7 +78,7 @@ impl HalfCloseClients {
                     one_shot.replies.extend(replies);
                 }
                 if let Some(Reply::Error(error)) = one_shot.replies.last()
-                    && let Some((node, _)) = error.rsplit(' ').next().and_then(Port::resolve)
+                    && let Some((node, _)) = error.rsplit(' ').next().and_then(Port::parse_address)
                 {
                     self.node = node;
                 }

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use sunstar_base::{ConnectionId, Time};
 use sunstar_history::{Operation, Record};
 
-use super::order::{OrderKey, PipelineOrderChecker};
+use super::order::{CommandPosition, PipelineOrderChecker};
 use crate::workload::LIST_PREFIX;
 
 #[derive(Debug, Default)]
 pub(crate) struct Observations {
-    pub(crate) pipelines: PipelineOrderChecker,
+    pub(crate) pipeline_order_checker: PipelineOrderChecker,
     /// Counts of notable events, which show that the checks were exercised.
     pub(crate) coverage_counts: BTreeMap<&'static str, u64>,
     /// The greatest observed length of each list.
     list_lengths: BTreeMap<Vec<u8>, usize>,
     /// When the latest acknowledged overwrite of each key began.
-    overwritten_at: BTreeMap<Vec<u8>, Time>,
+    last_overwrite_began_at: BTreeMap<Vec<u8>, Time>,
 }
 
 impl Observations {
@@ -28,7 +28,7 @@ impl Observations {
     pub(super) fn record(&mut self, record: &Record, connection: Option<ConnectionId>) {
         let (Some(answer), key) = (record.answer(), &record.key) else { return };
         if let Operation::Put { .. } | Operation::CompareAndSet { .. } = record.operation {
-            let latest = self.overwritten_at.entry(key.clone()).or_default();
+            let latest = self.last_overwrite_began_at.entry(key.clone()).or_default();
             *latest = record.invoked.max(*latest);
         }
         if key.starts_with(LIST_PREFIX.as_bytes()) {
@@ -37,14 +37,15 @@ impl Observations {
             let greatest = self.list_lengths.entry(key.clone()).or_default();
             *greatest = list_length.max(*greatest);
             if let Some(connection) = connection {
-                let rank = OrderKey { list_length, is_read: record.operation.is_read() };
-                self.pipelines.push(connection, key, rank);
+                let rank = CommandPosition { list_length, is_read: record.operation.is_read() };
+                self.pipeline_order_checker.push(connection, key, rank);
             }
         }
     }
 
     /// Whether a value of this length, received at this time, has certainly changed since it was read.
     pub(super) fn is_value_stale(&self, key: &[u8], length: usize, received: Time) -> bool {
-        self.list_lengths.get(key) > Some(&length) || self.overwritten_at.get(key) > Some(&received)
+        self.list_lengths.get(key) > Some(&length)
+            || self.last_overwrite_began_at.get(key) > Some(&received)
     }
 }

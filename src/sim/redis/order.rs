@@ -10,19 +10,19 @@ use sunstar_base::{ConnectionId, Slot};
 /// The answered commands on lists, in the order in which each connection sent them.
 #[derive(Debug, Default)]
 pub(crate) struct PipelineOrderChecker(
-    BTreeMap<(ConnectionId, Slot), VecDeque<(String, OrderKey)>>,
+    BTreeMap<(ConnectionId, Slot), VecDeque<(String, CommandPosition)>>,
 );
 
 /// A command's position in the order of all commands on its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct OrderKey {
+pub(super) struct CommandPosition {
     /// The list's length after the command.
     pub(super) list_length: usize,
     pub(super) is_read: bool,
 }
 
 impl PipelineOrderChecker {
-    pub(super) fn push(&mut self, connection: ConnectionId, key: &[u8], rank: OrderKey) {
+    pub(super) fn push(&mut self, connection: ConnectionId, key: &[u8], rank: CommandPosition) {
         let pipeline = self.0.entry((connection, Slot::of_key(key))).or_default();
         pipeline.push_back((key.escape_ascii().to_string(), rank));
     }
@@ -30,14 +30,14 @@ impl PipelineOrderChecker {
     /// Describes the first commands of the pipelines that form an ordering cycle, if there is one.
     pub(crate) fn find_cycle(mut self) -> Option<String> {
         // Sort each key's command positions in descending order, so that the earliest can be popped.
-        let mut ranks: BTreeMap<String, Vec<OrderKey>> = BTreeMap::new();
+        let mut ranks: BTreeMap<String, Vec<CommandPosition>> = BTreeMap::new();
         for (key, rank) in self.0.values().flatten() {
             ranks.entry(key.clone()).or_default().push(*rank);
         }
         for ranks in ranks.values_mut() {
             ranks.sort_unstable_by(|one, other| other.cmp(one));
         }
-        let mut take = |(key, rank): &mut (String, OrderKey)| {
+        let mut take = |(key, rank): &mut (String, CommandPosition)| {
             ranks.get_mut(key).and_then(|ranks| ranks.pop_if(|first| first == rank)).is_some()
         };
         while self.0.values_mut().any(|pipeline| pipeline.pop_front_if(&mut take).is_some()) {}
@@ -58,8 +58,8 @@ mod tests {
         let mut pipelines = PipelineOrderChecker::default();
         for (connection, commands) in (0..).map(ConnectionId).zip(all) {
             for word in commands.split(' ').map(str::as_bytes) {
-                let rank =
-                    OrderKey { list_length: usize::from(word[2] - b'0'), is_read: word[0] == b'r' };
+                let list_length = usize::from(word[2] - b'0');
+                let rank = CommandPosition { list_length, is_read: word[0] == b'r' };
                 pipelines.push(connection, &[b"{t}", &word[1..2]].concat(), rank);
             }
         }

@@ -1,8 +1,8 @@
-//! Redis clients that check the order of pipelines between slots.
+//! Simulated Redis clients that check that pipelined commands keep their order across slots.
 //!
-//! Each client numbers its writes, and stores the number under its own name in one of several sorted sets. A reader
-//! that has seen a client's number must from then on see all of that client's earlier acknowledged writes. That holds
-//! for the later reads of the same pipeline, and for every pipeline that begins after its replies.
+//! Each client numbers its writes, and stores the number under its own name in one of several sorted sets. Once a read
+//! has seen a client's write N, later reads must see all of that client's acknowledged writes before N. Later reads are
+//! those further on in the same pipeline, and those in any pipeline sent after it was answered.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use sunstar_placement::Layout;
 
 use super::connection::{Connection, PendingReply};
 use super::observations::Observations;
-use crate::client::LOCAL_ID_BITS;
+use crate::client::PER_CLIENT_CONN_ID_BITS;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
 
@@ -33,7 +33,7 @@ type ClientWriteSeqs = [i64; CLIENT_COUNT];
 pub(crate) struct PipelineChecker {
     clients: Vec<PipelineClient>,
     /// The highest write number of each client seen by any completed pipeline.
-    latest_seen_writes: ClientWriteSeqs,
+    last_seen_write_by_client: ClientWriteSeqs,
     /// Every acknowledged write, as (client, key index, the client's write sequence number).
     acked_writes: BTreeSet<(usize, usize, i64)>,
 }
@@ -43,7 +43,7 @@ struct PipelineClient {
     id: u64,
     random: Rng,
     connection: Option<Connection>,
-    last_connection: ConnectionId,
+    last_connection_id: ConnectionId,
     write_count: i64,
     pipeline: Option<Pipeline>,
     idle_until: Time,
@@ -53,28 +53,27 @@ struct PipelineClient {
 #[derive(Debug)]
 struct Pipeline {
     sent_at: Time,
-    label: String,
-    /// The highest write sequence numbers that had been observed when this pipeline was sent.
-    seen_at_start: ClientWriteSeqs,
+    description: String,
+    /// For each client, the number of its latest write that had been observed when this pipeline was sent.
+    writes_seen_before_send: ClientWriteSeqs,
     /// For each command, the index of its key and, for a write, the client's write sequence number.
     commands: Vec<(usize, Option<i64>)>,
     replies: Vec<Reply>,
     /// The pipeline's writes that a reader failed to see, each with a description.
-    unseen_writes: Vec<(i64, String)>,
+    writes_missed_by_readers: Vec<(i64, String)>,
 }
 
 impl PipelineChecker {
     pub(crate) fn new(next_client: &mut u64, random: &mut Rng, world: &mut World) -> Self {
-        let slots =
-            (0..KEY_COUNT).step_by(4).map(|key_index| Slot::of_key(key_name(key_index).as_bytes()));
-        world.register_used_slots(slots);
+        let slots = (0..KEY_COUNT).step_by(4).map(|it| Slot::of_key(key_name(it).as_bytes()));
+        world.register_slots_with_keys(slots);
         let numbers = *next_client..*next_client + CLIENT_COUNT as u64;
         *next_client = numbers.end;
         let client = |id| PipelineClient {
             id,
             random: random.fork(),
             connection: None,
-            last_connection: ConnectionId(id << LOCAL_ID_BITS),
+            last_connection_id: ConnectionId(id << PER_CLIENT_CONN_ID_BITS),
             write_count: 0,
             pipeline: None,
             idle_until: Time(0),
@@ -87,7 +86,7 @@ impl PipelineChecker {
     }
 
     pub(crate) fn pending_pipeline(&self) -> Option<&String> {
-        self.clients.iter().find_map(|client| client.pipeline.as_ref()).map(|it| &it.label)
+        self.clients.iter().find_map(|client| client.pipeline.as_ref()).map(|it| &it.description)
     }
 
     /// Sends pending output. Starts new pipelines only if `pause_us`, the mean pause, is given.
@@ -97,8 +96,8 @@ impl PipelineChecker {
             if client.connection.as_ref().is_some_and(|it| it.is_node_retired(world)) {
                 client.disconnect(world);
             }
-            // All clients wake at the same time, so that their pipelines overlap. If `pause_us` has dropped, wake a
-            // client early, or it could sleep through the slot migration under test.
+            // All clients wake at the same time, so that their pipelines overlap. If `pause_us` was shortened while a
+            // client slept, wake it early, or it could sleep through the slot migration under test.
             let is_due = |period: &u64| {
                 client.idle_until <= now || client.idle_until.0 > now.0 + period + START_JITTER_US
             };
@@ -107,7 +106,7 @@ impl PipelineChecker {
                 client.idle_until = Time((now.0 / period + 1) * period)
                     + Micros(client.random.u64(..START_JITTER_US));
                 world.set_timer(client.id, client.idle_until);
-                client.send_pipeline(at, self.latest_seen_writes, world);
+                client.send_pipeline(at, self.last_seen_write_by_client, world);
             }
             if let Some(connection) = &mut client.connection {
                 connection.flush(world);
@@ -115,18 +114,18 @@ impl PipelineChecker {
         }
     }
 
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
         let at = self.clients.iter().position(|it| it.id == event.client()).expect("it has it");
-        let pipeline = self.clients[at].handle(event, world, observed);
-        let pipeline = pipeline.filter(|it| world.env.pipelines_unordered_at < it.sent_at);
+        let pipeline = self.clients[at].handle_client_event(event, world, observed);
+        let pipeline = pipeline.filter(|it| world.env.pipeline_order_last_off_at < it.sent_at);
         let Some(pipeline) = pipeline else { return Ok(()) };
         observed.count("pipeline across slots");
-        if let Some(counter) = migration_counter_name(world) {
+        if let Some(counter) = migration_coverage_label(world) {
             observed.count(counter);
             // Ignore errors in a new cluster: it may still run cluster version 1, which lacks the pipelines' commands.
             let is_ready = world.env.newest_map.layout != Layout::New;
@@ -139,14 +138,15 @@ impl PipelineChecker {
     }
 
     fn check_pipeline(&mut self, at: usize, pipeline: &Pipeline) -> Result<(), String> {
-        let mut known = pipeline.seen_at_start;
-        let answered = pipeline.commands.iter().zip(&pipeline.replies);
+        let Pipeline { description, replies, writes_seen_before_send: seen, .. } = pipeline;
+        let mut known = *seen;
+        let answered = pipeline.commands.iter().zip(replies);
         for (place, (&(key_index, write), reply)) in answered.enumerate() {
             match (write, reply) {
                 (_, Reply::Error(_)) => {}
                 (Some(number), _) => {
-                    if let Some((_, how)) = pipeline.unseen_writes.iter().find(|it| it.0 == number)
-                    {
+                    let missed = pipeline.writes_missed_by_readers.iter().find(|it| it.0 == number);
+                    if let Some((_, how)) = missed {
                         return Err(how.clone());
                     }
                     self.acked_writes.insert((at, key_index, number));
@@ -156,8 +156,7 @@ impl PipelineChecker {
                     for (client, score) in scores.iter().map(parse_score).enumerate() {
                         let how = || {
                             format!(
-                                "command {place} of `{}` misses a write of {client}: {:?}, after {:?}",
-                                pipeline.label, pipeline.replies, pipeline.seen_at_start
+                                "command {place} of `{description}` misses a write of {client}: {replies:?}, after {seen:?}"
                             )
                         };
                         self.check_read(client, key_index, score, known[client], how)?;
@@ -165,15 +164,17 @@ impl PipelineChecker {
                     }
                 }
                 (None, other) => {
-                    return Err(format!("{other:?} in the replies to `{}`", pipeline.label));
+                    return Err(format!("{other:?} in the replies to `{description}`"));
                 }
             }
         }
-        self.latest_seen_writes.iter_mut().zip(known).for_each(|(all, own)| *all = own.max(*all));
+        for (all, own) in self.last_seen_write_by_client.iter_mut().zip(known) {
+            *all = own.max(*all);
+        }
         Ok(())
     }
 
-    /// Checks for a stale read: it returned `client`'s write number `found` after write number `known` took effect.
+    /// Checks for a stale read: one that saw `client`'s write number `found` although write `known` had taken effect.
     fn check_read(
         &mut self,
         client: usize,
@@ -193,18 +194,18 @@ impl PipelineChecker {
             let numbers =
                 pipeline.commands.iter().filter_map(|&(own, write)| write.filter(|_| own == leg));
             let missed = numbers.filter(|&it| found < it && it <= known);
-            pipeline.unseen_writes.extend(missed.map(|it| (it, how())));
+            pipeline.writes_missed_by_readers.extend(missed.map(|it| (it, how())));
         }
         Ok(())
     }
 }
 
 impl PipelineClient {
-    fn send_pipeline(&mut self, at: usize, seen_at_start: ClientWriteSeqs, world: &mut World) {
+    fn send_pipeline(&mut self, at: usize, seen_writes: ClientWriteSeqs, world: &mut World) {
         let connection = self.connection.get_or_insert_with(|| {
             let node = self.random.choice(world.members()).expect("a cluster has members");
-            self.last_connection.0 += 1;
-            Connection::open(self.last_connection, node, world)
+            self.last_connection_id.0 += 1;
+            Connection::open(self.last_connection_id, node, world)
         });
         // Pick how many of every four commands in the pipeline are writes, on average.
         let writes_in_four = self.random.choice([0, 0, 2, 4]).expect("there are some");
@@ -224,14 +225,18 @@ impl PipelineClient {
         for line in &lines {
             connection.queue_command(line, PendingReply::Ignored);
         }
-        let (sent_at, label, (replies, unseen_writes)) =
-            (world.now(), lines.join("; "), Default::default());
-        self.pipeline =
-            Some(Pipeline { sent_at, label, seen_at_start, commands, replies, unseen_writes });
+        self.pipeline = Some(Pipeline {
+            sent_at: world.now(),
+            description: lines.join("; "),
+            writes_seen_before_send: seen_writes,
+            commands,
+            replies: Vec::new(),
+            writes_missed_by_readers: Vec::new(),
+        });
     }
 
     /// Handles a connection event, and returns the pipeline once it has all its replies.
-    fn handle(
+    fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
@@ -262,7 +267,7 @@ impl PipelineClient {
 }
 
 /// Returns the coverage counter to increment if a pipeline ran during an automatic slot migration.
-fn migration_counter_name(world: &World) -> Option<&'static str> {
+fn migration_coverage_label(world: &World) -> Option<&'static str> {
     let event = match world.env.newest_map.layout {
         Layout::New => "pipeline while gathering",
         Layout::Outgrown { .. } => "pipeline while spreading",

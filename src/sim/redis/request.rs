@@ -13,7 +13,7 @@ use sunstar_wire::resp::{Protocol, Writer};
 pub(super) struct Request {
     /// The request's operations; several only in a transaction.
     pub(super) commands: Vec<Begun>,
-    pub(super) form: RequestMode,
+    pub(super) form: RequestForm,
     /// The earliest time to send the request.
     pub(super) due_at: Time,
     pub(super) attempts: u32,
@@ -22,7 +22,7 @@ pub(super) struct Request {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum RequestMode {
+pub(super) enum RequestForm {
     Plain,
     /// Wrapped in the exactly-once command `ONCE`, with this session token and sequence number.
     ExactlyOnce(Vec<u8>, u64),
@@ -60,17 +60,17 @@ impl Request {
     pub(super) fn encode(&self, out: &mut Vec<u8>) -> usize {
         let first = &self.commands[0];
         match &self.form {
-            RequestMode::Plain => encode_operation(&[], first, out),
-            RequestMode::ExactlyOnce(session, sequence) => {
+            RequestForm::Plain => encode_operation(&[], first, out),
+            RequestForm::ExactlyOnce(session, sequence) => {
                 let sequence = sequence.to_string();
                 encode_operation(&[b"ONCE", &first.key, session, sequence.as_bytes()], first, out);
             }
-            RequestMode::Watch => {
+            RequestForm::Watch => {
                 encode_command(&[b"WATCH", &first.key], out);
                 encode_command(&[b"GET", &first.key], out);
                 return 2;
             }
-            RequestMode::Transaction | RequestMode::ExecAfterWatch => {
+            RequestForm::Transaction | RequestForm::ExecAfterWatch => {
                 encode_command(&[b"MULTI"], out);
                 for command in &self.commands {
                     encode_operation(&[], command, out);
@@ -84,13 +84,10 @@ impl Request {
 
     /// Decodes the request's final reply. Returns `None` if it does not match the commands.
     pub(super) fn decode_answers(&self, reply: &Reply) -> Option<Vec<Answer>> {
+        use RequestForm::{ExactlyOnce, ExecAfterWatch, Plain, Transaction};
         let replies = match (&self.form, reply) {
-            (RequestMode::Transaction | RequestMode::ExecAfterWatch, Reply::Array(replies)) => {
-                replies
-            }
-            (RequestMode::Plain | RequestMode::ExactlyOnce(..), reply) => {
-                std::slice::from_ref(reply)
-            }
+            (Transaction | ExecAfterWatch, Reply::Array(replies)) => replies,
+            (Plain | ExactlyOnce(..), reply) => std::slice::from_ref(reply),
             _ => return None,
         };
         if replies.len() != self.commands.len() {
@@ -126,14 +123,13 @@ fn encode_operation(prefix: &[&[u8]], Begun { key, operation, .. }: &Begun, out:
 }
 
 fn decode_answer(operation: &Operation, reply: &Reply) -> Option<Answer> {
+    use Status::{Done, NotFound};
     let (status, number, value) = match (operation, reply) {
-        (Get, Reply::Bulk(value)) => (Status::Done, 0, Some(value.clone())),
-        (Get, Reply::Null) | (Delete, Reply::Integer(0)) => (Status::NotFound, 0, None),
-        (Put { .. } | CompareAndSet { .. }, Reply::Simple(ok)) if ok == "OK" => {
-            (Status::Done, 0, None)
-        }
+        (Get, Reply::Bulk(value)) => (Done, 0, Some(value.clone())),
+        (Get, Reply::Null) | (Delete, Reply::Integer(0)) => (NotFound, 0, None),
+        (Put { .. } | CompareAndSet { .. }, Reply::Simple(ok)) if ok == "OK" => (Done, 0, None),
         (Append { .. } | Increment { .. } | Delete, Reply::Integer(number)) => {
-            (Status::Done, *number, None)
+            (Done, *number, None)
         }
         _ => return None,
     };

@@ -12,9 +12,10 @@ use sunstar_base::{Micros, Slot, Time};
 use sunstar_client::Reply;
 use sunstar_kv::Limits;
 
+use self::ExpectedReply::{LoadedLibraryName, RunCount, ScriptSha};
 use super::observations::Observations;
 use super::sender::RetryingSender;
-use crate::limit_trials::TIME_SLICES_MAX;
+use crate::limit_trials::TIME_SLICES_PER_REQUEST_MAX;
 use crate::plan::HIGH_INSTRUCTION_LIMIT;
 use crate::probes::Violation;
 use crate::world::{ClientEvent, World};
@@ -43,15 +44,15 @@ const MEMORY_HOG_SCRIPT: (&str, &str) = (
 );
 
 /// The odds (one in N) that a run with a low instruction limit sends a script that loops forever.
-const LOOP_ONE_IN: u8 = 4;
+const LOOPING_SCRIPT_ONE_IN: u8 = 4;
 
 #[derive(Debug)]
 pub(crate) struct ScriptClient {
     pub(crate) id: u64,
     random: Rng,
     sender: RetryingSender,
-    expected: ExpectedReply,
-    runs: i64,
+    expected_reply: ExpectedReply,
+    run_count: i64,
     /// The SHA of `DETERMINISM_SCRIPT`, once it is loaded.
     sha: Option<String>,
     has_function: bool,
@@ -62,8 +63,8 @@ pub(crate) struct ScriptClient {
 
 #[derive(Clone, Copy, Debug)]
 enum ExpectedReply {
-    Sha,
-    Library,
+    ScriptSha,
+    LoadedLibraryName,
     /// The reply must be the count of script executions, increased by this amount.
     RunCount(i64),
     /// An error with this prefix. The script still counts as executed, unless it exceeded a resource limit.
@@ -73,20 +74,21 @@ enum ExpectedReply {
 impl ScriptClient {
     pub(crate) fn new(id: u64, random: &mut Rng, world: &mut World) -> Self {
         // Include slot 0, which stores the script registry.
-        world.register_used_slots([Slot::default(), Slot::of_key(SCRIPT_KEYS[0].as_bytes())]);
+        world.register_slots_with_keys([Slot::default(), Slot::of_key(SCRIPT_KEYS[0].as_bytes())]);
         let Limits { work_max, time_slice_work, .. } = world.spec.limits;
         let over_limit_script = if work_max == HIGH_INSTRUCTION_LIMIT {
             Some(MEMORY_HOG_SCRIPT)
         } else {
-            (work_max <= TIME_SLICES_MAX * time_slice_work && random.u8(..LOOP_ONE_IN) == 0)
+            (work_max <= TIME_SLICES_PER_REQUEST_MAX * time_slice_work
+                && random.u8(..LOOPING_SCRIPT_ONE_IN) == 0)
                 .then_some(LOOPING_SCRIPT)
         };
         Self {
             id,
             random: random.fork(),
             sender: RetryingSender::new(id, random.fork()),
-            expected: ExpectedReply::RunCount(0),
-            runs: 0,
+            expected_reply: RunCount(0),
+            run_count: 0,
             sha: None,
             has_function: false,
             over_limit_script,
@@ -95,7 +97,7 @@ impl ScriptClient {
     }
 
     pub(crate) fn pending_command(&self) -> Option<&String> {
-        self.sender.command.as_ref().map(|(command, _)| command)
+        self.sender.pending_command()
     }
 
     /// Sends the request if it is due. Starts new commands only if `pause_us`, the mean pause, is given.
@@ -117,38 +119,38 @@ impl ScriptClient {
         self.start_command(0, now);
     }
 
-    pub(crate) fn handle(
+    pub(crate) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
         observed: &mut Observations,
     ) -> Result<(), Violation> {
-        let Some(reply) = self.sender.handle(event, world, observed) else { return Ok(()) };
-        let (command, _) = self.sender.command.take().expect("it was answered");
-        match (self.expected, reply) {
+        let sender = &mut self.sender;
+        let Some(reply) = sender.handle_client_event(event, world, observed) else { return Ok(()) };
+        let (command, _) = sender.command.take().expect("it was answered");
+        match (self.expected_reply, reply) {
             // Ignore the error: a group's cluster version does not support the command yet.
             (_, Reply::Error(error))
                 if error.starts_with("ERR unknown command")
                     || error.starts_with("ERR scripts need cluster version") => {}
-            (ExpectedReply::Sha, Reply::Bulk(sha)) => {
-                self.sha = Some(sha.escape_ascii().to_string());
-            }
-            (ExpectedReply::Library, Reply::Bulk(_)) => self.has_function = true,
-            (ExpectedReply::RunCount(more), Reply::Integer(runs)) if runs == self.runs + more => {
-                self.runs = runs;
+            (ScriptSha, Reply::Bulk(sha)) => self.sha = Some(sha.escape_ascii().to_string()),
+            (LoadedLibraryName, Reply::Bulk(_)) => self.has_function = true,
+            (RunCount(more), Reply::Integer(runs)) if runs == self.run_count + more => {
+                self.run_count = runs;
                 observed.count(if command.starts_with("FCALL") { "function" } else { "script" });
             }
-            // The retry was rejected because an attempt whose connection broke hit a resource limit in the same log entry.
+            // An earlier attempt lost its connection and exceeded a limit. Its retry in the same log entry is not run.
             (ExpectedReply::Error(start), Reply::Error(error))
                 if start != FAILING_SCRIPT.1
                     && error.starts_with("ERR not executed: the same script") => {}
             (ExpectedReply::Error(start), Reply::Error(error)) if error.starts_with(start) => {
                 let keeps_writes = start == FAILING_SCRIPT.1;
-                self.runs += i64::from(keeps_writes);
+                self.run_count += i64::from(keeps_writes);
                 observed.count(if keeps_writes { "script failed" } else { "script exceeded" });
             }
             (expected, reply) => {
-                let detail = format!("{command}: {reply:?}, not {expected:?} after {}", self.runs);
+                let detail =
+                    format!("{command}: {reply:?}, not {expected:?} after {}", self.run_count);
                 return Err(("a script has a wrong reply", detail));
             }
         }
@@ -163,35 +165,33 @@ impl ScriptClient {
         let (command, expected) = match (choice, &self.sha) {
             (0, _) => {
                 let source = spaces_to_tabs("return tonumber(redis.call('get', KEYS[1]) or 0)");
-                (format!("EVAL_RO {source} {keys}"), ExpectedReply::RunCount(0))
+                (format!("EVAL_RO {source} {keys}"), RunCount(0))
             }
-            (1, _) => {
-                failing(self.over_limit_script.take_if(|_| self.runs > 0).unwrap_or(FAILING_SCRIPT))
-            }
+            (1, _) => failing(
+                self.over_limit_script.take_if(|_| self.run_count > 0).unwrap_or(FAILING_SCRIPT),
+            ),
             (2..5, None) => {
-                (format!("SCRIPT LOAD {}", counting_script(DETERMINISM_SCRIPT)), ExpectedReply::Sha)
+                (format!("SCRIPT LOAD {}", counting_script(DETERMINISM_SCRIPT)), ScriptSha)
             }
-            (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), ExpectedReply::RunCount(1)),
-            (5..8, _) if self.has_function => {
-                (format!("FCALL curious {keys}"), ExpectedReply::RunCount(1))
-            }
+            (2..5, Some(sha)) => (format!("EVALSHA {sha} {keys}"), RunCount(1)),
+            (5..8, _) if self.has_function => (format!("FCALL curious {keys}"), RunCount(1)),
             (5..8, _) => {
                 let library = spaces_to_tabs(&format!(
                     "#!lua name=sim\nredis.register_function('curious', function(KEYS) {} end)",
                     counting_script(DETERMINISM_SCRIPT)
                 ));
-                (format!("FUNCTION LOAD REPLACE {library}"), ExpectedReply::Library)
+                (format!("FUNCTION LOAD REPLACE {library}"), LoadedLibraryName)
             }
             // Vary the source text, so that gateways keep registering new scripts.
             _ => {
                 let source =
                     counting_script(&format!("{DETERMINISM_SCRIPT} -- {}", self.random.u8(..8)));
-                (format!("EVAL {source} {keys}"), ExpectedReply::RunCount(1))
+                (format!("EVAL {source} {keys}"), RunCount(1))
             }
         };
-        self.expected = expected;
+        self.expected_reply = expected;
         // Loading a script is idempotent, so it needs no exactly-once wrapper (`ONCE`).
-        let without_once = matches!(expected, ExpectedReply::Sha | ExpectedReply::Library);
+        let without_once = matches!(expected, ScriptSha | LoadedLibraryName);
         self.sender.submit(command, without_once, now);
     }
 }

@@ -8,7 +8,7 @@ use sunstar_commands::Command;
 use super::connection::{Connection, PendingReply};
 use super::observations::Observations;
 use super::request::is_refusal;
-use crate::client::LOCAL_ID_BITS;
+use crate::client::PER_CLIENT_CONN_ID_BITS;
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
@@ -22,7 +22,7 @@ pub(super) struct RetryingSender {
     /// The connection of the current or last attempt.
     connection: Option<Connection>,
     sent_eof: bool,
-    last_connection: ConnectionId,
+    last_connection_id: ConnectionId,
     /// The node named by the last `MOVED` error.
     redirect_target: Option<NodeId>,
     session: Option<String>,
@@ -34,7 +34,7 @@ pub(super) struct RetryingSender {
     /// The number of attempts without deduplication (`ONCE`) that got no definite reply, and so may have run.
     pub(super) unanswered_attempts: usize,
     failures: u32,
-    /// When the next attempt starts, or the current one drops its connection.
+    /// When to send the next attempt or, if one is in flight, when to close its connection.
     due_at: Option<Time>,
 }
 
@@ -45,7 +45,7 @@ impl RetryingSender {
             random,
             connection: None,
             sent_eof: false,
-            last_connection: ConnectionId(client_number << LOCAL_ID_BITS),
+            last_connection_id: ConnectionId(client_number << PER_CLIENT_CONN_ID_BITS),
             redirect_target: None,
             session: None,
             sequence: 0,
@@ -55,6 +55,10 @@ impl RetryingSender {
             failures: 0,
             due_at: None,
         }
+    }
+
+    pub(super) fn pending_command(&self) -> Option<&String> {
+        self.command.as_ref().map(|(command, _)| command)
     }
 
     pub(super) fn submit(&mut self, command: String, without_once: bool, now: Time) {
@@ -96,7 +100,7 @@ impl RetryingSender {
     }
 
     /// Handles a connection event, and returns the command's reply once it has arrived.
-    pub(super) fn handle(
+    pub(super) fn handle_client_event(
         &mut self,
         event: &ClientEvent,
         world: &mut World,
@@ -127,7 +131,7 @@ impl RetryingSender {
                     usize::from(self.skips_exactly_once && !is_refusal(error));
                 self.fail_attempt(world);
                 self.redirect_target =
-                    error.rsplit(' ').next().and_then(Port::resolve).map(|(node, _)| node);
+                    error.rsplit(' ').next().and_then(Port::parse_address).map(|(node, _)| node);
             }
             Reply::Bulk(session) if self.session.is_none() => {
                 self.session = Some(session.escape_ascii().to_string());
@@ -143,8 +147,8 @@ impl RetryingSender {
         let connection = self.connection.get_or_insert_with(|| {
             let node = self.redirect_target.take().or_else(|| self.random.choice(world.members()));
             let node = node.expect("a cluster has members");
-            self.last_connection.0 += 1;
-            Connection::open(self.last_connection, node, world)
+            self.last_connection_id.0 += 1;
+            Connection::open(self.last_connection_id, node, world)
         });
         let line = match &self.session {
             None => "SESSION OPEN",

@@ -5,7 +5,7 @@ use sunstar_client::Options;
 use sunstar_history::{self as history, Operation};
 use sunstar_reactor::Reactor;
 
-use super::{ELECTION_TIMEOUTS_MAX, NEVER, Run};
+use super::{NEVER, RECOVERY_IN_TIMEOUTS_MAX, Run};
 use crate::run_report::Failure;
 use crate::workload::{find_non_atomic_batch, key_in_slots};
 
@@ -22,9 +22,9 @@ const CONVERGENCE_ATTEMPTS: u32 = 5;
 
 impl Run<'_, '_> {
     /// Checks that each group accepts a write soon after the last fault.
-    pub(super) fn check_liveness(&mut self) -> Result<(), Failure> {
-        let bound = self.n_election_timeouts(ELECTION_TIMEOUTS_MAX);
-        let map = self.world.map().clone();
+    pub(super) fn check_groups_accept_writes(&mut self) -> Result<(), Failure> {
+        let bound = self.n_election_timeouts(RECOVERY_IN_TIMEOUTS_MAX);
+        let map = self.world.shard_map().clone();
         let options = Options {
             operation_timeout: Micros(2 * bound.0),
             request_timeout: self.plan.spec.election_timeout,
@@ -47,12 +47,11 @@ impl Run<'_, '_> {
                 self.poll_client(number)?;
             }
         }
-        let waiting = |run: &Self| {
-            probes.iter().any(|number| run.clients[number].pending_commands().len() > 0)
-        };
+        let waiting =
+            |run: &Self| probes.iter().any(|id| run.clients[id].pending_commands().len() > 0);
         self.run_while(now + bound, waiting)?;
         // If its gateway died, a whole-keyspace transaction keeps all slots locked until its lease expires.
-        self.run_while(now + bound + self.longest_range_lease(), waiting)?;
+        self.run_while(now + bound + self.longest_range_lock_lease(), waiting)?;
         for number in probes {
             if let Some(late) = self.clients[&number].pending_commands().next() {
                 let detail = format!("{late:?}\n{}", self.world.describe_replicas());
@@ -65,28 +64,27 @@ impl Run<'_, '_> {
     }
 
     /// Returns the longest lease of any lock on a range of slots, or zero if there is none.
-    fn longest_range_lease(&self) -> Micros {
+    fn longest_range_lock_lease(&self) -> Micros {
         let seen = self.world.reactors().flat_map(Reactor::open_txns);
-        // A start time of 0 identifies the transactions that lock whole slot ranges.
+        // Select the transactions that lock whole slot ranges, which are marked by a start time (`since`) of 0.
         let runs = seen.filter(|(left, _)| left.held.is_some() && left.transaction.since == 0);
         let longest = runs.map(|(left, _)| left.transaction.lease_ms).max();
         Micros::from_millis(longest.unwrap_or(0).into())
     }
 
     /// Stops the load, and waits until every command has an outcome.
-    pub(super) fn drain_clients(&mut self) -> Result<(), Failure> {
+    pub(super) fn await_pending_commands(&mut self) -> Result<(), Failure> {
         self.is_load_on = false;
         let until = self.world.now() + self.command_time_max();
         let waiting =
             |run: &Self| run.clients.values().any(|client| client.pending_commands().len() > 0);
         self.run_while(until, waiting)?;
-        let numbers: Vec<u64> = self.clients.keys().copied().collect();
-        for number in numbers {
+        for number in self.clients.keys().copied().collect::<Vec<_>>() {
             self.end_client(number);
         }
         self.collection_clients.unblock_pops();
-        self.drain_retrying_clients()?;
-        self.drain_redis()
+        self.await_retrying_clients()?;
+        self.await_redis_replies()
     }
 
     /// Waits until all replicas have the same state.
@@ -99,7 +97,8 @@ impl Run<'_, '_> {
             if self.world.has_converged() {
                 return Ok(());
             }
-            if std::mem::replace(&mut moved, self.world.slots_moved()) == self.world.slots_moved() {
+            let move_count = self.world.slot_move_count();
+            if std::mem::replace(&mut moved, move_count) == move_count {
                 break;
             }
         }
@@ -149,12 +148,12 @@ impl Run<'_, '_> {
             Some((record.key.as_slice(), record.answer()?.value.clone().unwrap_or_default()))
         });
         if let Some((token, missing)) = find_non_atomic_batch(&self.records, &held.collect()) {
-            let missing: Vec<_> =
-                missing.iter().map(|key| key.escape_ascii().to_string()).collect();
+            let missing: Vec<_> = missing.iter().map(|it| it.escape_ascii().to_string()).collect();
             let detail = format!("{} is not in {}", token.escape_ascii(), missing.join(", "));
             return Err(self.failure("an atomic batch happened in part", detail));
         }
-        if let Some(detail) = std::mem::take(&mut self.observations.pipelines).find_cycle() {
+        let pipelines = std::mem::take(&mut self.observations.pipeline_order_checker);
+        if let Some(detail) = pipelines.find_cycle() {
             return Err(self.failure("pipelined commands ran out of order", detail));
         }
         let findings = history::check(&self.records);

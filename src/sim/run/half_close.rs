@@ -35,7 +35,7 @@ impl Run<'_, '_> {
         let commands = vec![format!("RPUSH {key} job"); PUSHES_PER_PRODUCER];
         self.half_close_clients.half_close(producer, &commands, &mut self.world);
         self.half_close_clients.half_close(worker, &[], &mut self.world);
-        let replies = self.final_replies(producer)?;
+        let replies = self.read_replies_until_closed(producer)?;
         if replies.len() != PUSHES_PER_PRODUCER {
             let what = "a client that has closed its sending half lacks replies";
             return Err(self.failure(what, format!("{replies:?}")));
@@ -44,12 +44,13 @@ impl Run<'_, '_> {
         let is_unknown =
             |it: &&Reply| matches!(it, Reply::Error(error) if error.starts_with("UNCERTAIN"));
         let unknown = replies.iter().filter(is_unknown).count();
-        let taken = usize::from(matches!(self.final_replies(worker)?[..], [Reply::Array(_)]));
+        let taken =
+            usize::from(matches!(self.read_replies_until_closed(worker)?[..], [Reply::Array(_)]));
         let (until, mut held) = (self.world.now() + REPLY_TIMEOUT, 0);
         while taken + held < pushed && self.world.now() < until {
             let reader =
                 self.half_close_clients.start(&[format!("LLEN {key}")], true, &mut self.world);
-            if let [Reply::Integer(length)] = self.final_replies(reader)?[..] {
+            if let [Reply::Integer(length)] = self.read_replies_until_closed(reader)?[..] {
                 held = usize::try_from(length).expect("a length");
             }
         }
@@ -61,7 +62,7 @@ impl Run<'_, '_> {
     }
 
     /// Waits for the node to close a half-closed connection, and returns its replies.
-    fn final_replies(&mut self, id: ConnectionId) -> Result<Vec<Reply>, Failure> {
+    fn read_replies_until_closed(&mut self, id: ConnectionId) -> Result<Vec<Reply>, Failure> {
         let until = self.world.now() + REPLY_TIMEOUT;
         self.run_while(until, |run| run.half_close_clients.replies(id).is_none())?;
         let replies = self.half_close_clients.replies(id).map(<[_]>::to_vec);

@@ -2,7 +2,7 @@
 
 use sunstar_base::{Micros, Slot, Time};
 
-use super::super::lasting_fault::{LastingFault, LastingFaultInjector, WARM_UP_TIME};
+use super::super::lasting_fault::{LastingFaultInjector, LastingFaultKind, WARM_UP_TIME};
 use super::super::probes::Guarantee::{self, Availability, ExpiryCleanup, Ttl, Watch};
 use super::super::probes::GuaranteeProbe;
 use super::super::run_report::Failure;
@@ -16,18 +16,18 @@ const REJOIN_TIMEOUT: Micros = Micros::from_secs(60);
 
 impl Run<'_, '_> {
     /// Runs the clients while slots move and one fault persists.
-    pub(super) fn run_lasting_fault(&mut self, kind: LastingFault) -> Result<(), Failure> {
+    pub(super) fn run_lasting_fault(&mut self, kind: LastingFaultKind) -> Result<(), Failure> {
         for node in self.world.nodes.values_mut() {
             node.clock.set_wall(Time(0), 0);
         }
         self.run_until(Time(WARM_UP_TIME.0 * 2 / 3))?;
         let mut probes = Vec::new();
-        if kind == LastingFault::Memory {
+        if kind == LastingFaultKind::Memory {
             probes.push(self.add_probe(ExpiryCleanup, vec![b"litter".to_vec()])?);
         }
         self.run_until(Time(WARM_UP_TIME.0))?;
         let keys: Vec<Vec<u8>> = self.plan.workload.keys().take(8).map(<[u8]>::to_vec).collect();
-        let most = if kind == LastingFault::Clocks { Ttl } else { Availability };
+        let most = if kind == LastingFaultKind::Clocks { Ttl } else { Availability };
         for guarantee in [Availability, Ttl, Watch, most, most, most] {
             probes.push(self.add_probe(guarantee, keys.clone())?);
         }
@@ -37,14 +37,14 @@ impl Run<'_, '_> {
         self.lasting_fault =
             Some(LastingFaultInjector::new(kind, slots.collect(), until, self.random.fork()));
         self.is_load_on = true;
-        if kind == LastingFault::Quorum {
+        if kind == LastingFaultKind::Quorum {
             self.restore_voters(until)?;
         }
         self.run_until(until + MAP_QUIET_PERIOD)?;
         while let Some(slot) = self.world.unmigrated_slot() {
-            let moved = self.world.slots_moved();
+            let moved = self.world.slot_move_count();
             self.run_until(self.world.now() + MAP_QUIET_PERIOD)?;
-            if moved == self.world.slots_moved() {
+            if moved == self.world.slot_move_count() {
                 let detail = format!("{slot}\n{}", self.world.describe_replicas());
                 let what = "a slot waits for a fault that does not concern it";
                 return Err(self.failure(what, detail));
@@ -55,7 +55,7 @@ impl Run<'_, '_> {
             self.end_client(number);
         }
         self.lasting_fault = None;
-        if kind != LastingFault::Loss {
+        if kind != LastingFaultKind::Loss {
             self.world.end_lasting_fault();
             self.world.heal();
         }

@@ -7,7 +7,7 @@ use sunstar_client::{Options, Reply};
 
 use super::{NEVER, ROUND_INTERVAL, Run};
 use crate::client::Client;
-use crate::limit_trials::{LimitTrials, Payload, TrialOutcome};
+use crate::limit_trials::{LimitTestOutcome, LimitTests, Payload};
 use crate::redis::HalfCloseClients;
 use crate::run_report::Failure;
 
@@ -16,7 +16,7 @@ pub(super) const HASH_TAGS: [&str; 2] = ["tag0", "other"];
 
 /// Roughly how many batches of limit-testing requests a run sends, and the most new requests in one batch.
 const BATCHES_PER_RUN: u64 = 10;
-const TRIALS_PER_BATCH_MAX: usize = 4;
+const LIMIT_TESTS_PER_BATCH_MAX: usize = 4;
 
 /// The reserved ID of the request that opens the session for exactly-once (`ONCE`) commands.
 const OPEN_SESSION_ID: usize = usize::MAX;
@@ -26,11 +26,11 @@ pub(super) const REPLY_TIMEOUT: Micros = Micros::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct LimitTester {
-    trials: LimitTrials,
+    test_requests: LimitTests,
     /// The Redis connections, one for each batch of requests that test a resource limit.
     pub(super) redis_clients: HalfCloseClients,
     /// The open Redis connections, each with the IDs of the limit-testing requests sent on it.
-    trials_by_connection: Vec<(ConnectionId, Vec<usize>)>,
+    request_ids_by_connection: Vec<(ConnectionId, Vec<usize>)>,
     /// The indexes of the exactly-once (`ONCE`) test requests to resend with the next batch.
     retries: Vec<usize>,
     /// Whether all groups have reached a cluster version that rolls back a request which exceeds a limit.
@@ -42,9 +42,9 @@ pub(super) struct LimitTester {
 impl LimitTester {
     pub(super) fn new(number: u64, random: fastrand::Rng) -> Self {
         Self {
-            trials: LimitTrials::default(),
+            test_requests: LimitTests::default(),
             redis_clients: HalfCloseClients::new(number, sunstar_base::NodeId::default()),
-            trials_by_connection: Vec::new(),
+            request_ids_by_connection: Vec::new(),
             retries: Vec::new(),
             supports_rollback: false,
             has_stopped: false,
@@ -56,70 +56,70 @@ impl LimitTester {
 impl Run<'_, '_> {
     /// Checks the Redis replies to limit tests, and occasionally sends a new batch.
     pub(super) fn drive_limit_tests(&mut self) -> Result<(), Failure> {
-        self.collect_redis_trials()?;
-        let tester = &mut self.tester;
+        self.collect_redis_test_replies()?;
+        let tester = &mut self.limit_tester;
         let rounds = self.plan.fault_duration.0 / ROUND_INTERVAL.0;
         if !self.is_load_on || tester.has_stopped || tester.random.u64(..rounds) >= BATCHES_PER_RUN
         {
             return Ok(());
         }
-        self.tester.supports_rollback =
-            self.tester.supports_rollback || self.all_groups_roll_back();
-        if !self.tester.supports_rollback {
+        if !self.limit_tester.supports_rollback && !self.all_groups_support_rollback() {
             return Ok(());
         }
-        let LimitTester { trials, retries, random, .. } = &mut self.tester;
+        self.limit_tester.supports_rollback = true;
+        let LimitTester { test_requests, retries, random, .. } = &mut self.limit_tester;
         let (is_redis, tag) =
             (self.plan.gateway_config.is_some() && random.bool(), HASH_TAGS[random.usize(..2)]);
         let mut batch = std::mem::take(retries);
-        batch.retain(|&number| !is_redis || trials.get(number).redis_commands().len() == 1);
-        for _ in 0..random.usize(1..=TRIALS_PER_BATCH_MAX) {
-            let number =
-                trials.add(tag, Payload::random(&self.plan.spec, random), is_redis, random);
+        batch.retain(|&number| !is_redis || test_requests.get(number).redis_commands().len() == 1);
+        for _ in 0..random.usize(1..=LIMIT_TESTS_PER_BATCH_MAX) {
+            let payload = Payload::random(&self.plan.spec, random);
+            let number = test_requests.add_test(tag, payload, is_redis, random);
             batch.push(number);
-            retries.extend(trials.get(number).is_retryable().then_some(number));
+            retries.extend(test_requests.get(number).is_retryable().then_some(number));
         }
         if is_redis {
-            self.send_redis_trials(batch, Slot::of_key(tag.as_bytes()));
+            self.send_limit_tests_over_resp(batch, Slot::of_key(tag.as_bytes()));
             return Ok(());
         }
-        self.send_native_trials(&batch)
+        self.send_native_limit_tests(&batch)
     }
 
     /// Checks the outcomes of the requests that an active native-protocol client sent to test resource limits.
-    pub(super) fn collect_native_trials(&mut self, client: u64) -> Result<(), Failure> {
+    pub(super) fn check_native_limit_tests(&mut self, client: u64) -> Result<(), Failure> {
         let client = self.clients.get_mut(&client).filter(|client| client.is_active);
-        for (number, outcome) in client.map(Client::take_trial_outcomes).unwrap_or_default() {
+        for (number, outcome) in client.map(Client::take_limit_test_outcomes).unwrap_or_default() {
             match (number, outcome) {
-                (OPEN_SESSION_ID, TrialOutcome::Reply(Reply::Bulk(token))) => {
+                (OPEN_SESSION_ID, LimitTestOutcome::Reply(Reply::Bulk(token))) => {
                     let token = token.escape_ascii().to_string();
-                    self.tester.trials.session_token.get_or_insert(token);
+                    self.limit_tester.test_requests.session_token.get_or_insert(token);
                 }
                 (OPEN_SESSION_ID, _) => {}
-                (_, outcome) => self.record_trial_outcome(number, &outcome)?,
+                (_, outcome) => self.record_limit_test(number, &outcome)?,
             }
         }
         Ok(())
     }
 
-    pub(super) fn has_pending_trials(&self) -> bool {
-        !self.tester.trials_by_connection.is_empty()
-            || self.clients.values().any(Client::has_pending_trials)
+    pub(super) fn has_pending_limit_tests(&self) -> bool {
+        !self.limit_tester.request_ids_by_connection.is_empty()
+            || self.clients.values().any(Client::has_pending_limit_tests)
     }
 
     /// Reads back and checks the keys written by the requests that tested resource limits.
-    pub(super) fn audit_trials(&mut self) -> Result<(), Failure> {
-        let keys = self.tester.trials.keys_to_check();
+    pub(super) fn verify_limit_test_keys(&mut self) -> Result<(), Failure> {
+        let keys = self.limit_tester.test_requests.keys_to_check();
         let reads: Vec<_> = keys.map(|key| (key.to_owned(), call_of(["STRLEN", key]))).collect();
-        let length = |outcome: &TrialOutcome| match outcome {
-            TrialOutcome::Reply(Reply::Integer(length)) => usize::try_from(*length).ok(),
+        let length = |outcome: &LimitTestOutcome| match outcome {
+            LimitTestOutcome::Reply(Reply::Integer(length)) => usize::try_from(*length).ok(),
             _ => None,
         };
         let outcome = self.run_requests(&reads, true)?;
         let Some(lengths) = outcome.iter().map(length).collect::<Option<Vec<_>>>() else {
             return Err(self.failure("a key cannot be read in the end", format!("{outcome:?}")));
         };
-        self.tester.trials.check(&lengths).map_err(|(what, detail)| self.failure(what, detail))
+        let checked = self.limit_tester.test_requests.check(&lengths);
+        checked.map_err(|(what, detail)| self.failure(what, detail))
     }
 
     /// Sends all `calls` (key and command) at once from a new client, and returns their outcomes.
@@ -127,7 +127,7 @@ impl Run<'_, '_> {
         &mut self,
         calls: &[(String, Vec<u8>)],
         reads: bool,
-    ) -> Result<Vec<TrialOutcome>, Failure> {
+    ) -> Result<Vec<LimitTestOutcome>, Failure> {
         let timeout = self.plan.spec.election_timeout;
         let options = Options {
             operation_timeout: REPLY_TIMEOUT,
@@ -142,70 +142,72 @@ impl Run<'_, '_> {
             self.client(client).submit_limit_test(number, key, call, reads, now);
         }
         self.poll_client(client)?;
-        self.run_while(NEVER, |run| run.clients[&client].has_pending_trials())?;
-        let mut outcomes = self.client(client).take_trial_outcomes();
+        self.run_while(NEVER, |run| run.clients[&client].has_pending_limit_tests())?;
+        let mut outcomes = self.client(client).take_limit_test_outcomes();
         outcomes.cold_sort_by_key(|(number, _)| *number);
         self.end_client(client);
         Ok(outcomes.into_iter().map(|(_, outcome)| outcome).collect())
     }
 
     /// Whether every group has a replica at a cluster version that rolls back requests which exceed a limit.
-    pub(super) fn all_groups_roll_back(&self) -> bool {
+    pub(super) fn all_groups_support_rollback(&self) -> bool {
         let replicas: Vec<_> =
             self.world.reactors().flat_map(|it| it.status(false).groups).collect();
-        self.world.map().groups.iter().all(|group| {
+        self.world.shard_map().groups.iter().all(|group| {
             let mut own = replicas.iter().filter(|replica| replica.group == group.id);
             own.any(|replica| ClusterVersion(replica.version).rules().undoes_calls())
         })
     }
 
-    fn send_native_trials(&mut self, batch: &[usize]) -> Result<(), Failure> {
-        let LimitTester { trials, random, .. } = &mut self.tester;
+    fn send_native_limit_tests(&mut self, batch: &[usize]) -> Result<(), Failure> {
+        let LimitTester { test_requests, random, .. } = &mut self.limit_tester;
         let active = self.clients.iter_mut().filter(|(_, client)| client.is_active);
         let clients: Vec<_> = active.filter(|(_, client)| !client.is_shutting_down).collect();
         let Some((&number, client)) = random.choice(clients) else { return Ok(()) };
         let now = self.world.now();
-        if trials.session_token.is_none() {
+        if test_requests.session_token.is_none() {
             let open = call_of(["SESSION", "OPEN"]);
             client.submit_limit_test(OPEN_SESSION_ID, HASH_TAGS[0], &open, false, now);
         }
         for &number in batch {
-            let trial = trials.begin_attempt(number);
+            let trial = test_requests.begin_attempt(number);
             client.submit_limit_test(number, &trial.key, &trial.native_request(), false, now);
         }
         self.poll_client(number)
     }
 
     /// Sends limit tests over RESP, usually to the slot's leader so that they also run without `--resp-forward`.
-    fn send_redis_trials(&mut self, batch: Vec<usize>, slot: Slot) {
-        let LimitTester { trials, redis_clients, trials_by_connection, random, .. } =
-            &mut self.tester;
-        let leader = self.world.invariants.leader_of(self.world.map().group_of(slot));
+    fn send_limit_tests_over_resp(&mut self, batch: Vec<usize>, slot: Slot) {
+        let LimitTester { test_requests, redis_clients, request_ids_by_connection, random, .. } =
+            &mut self.limit_tester;
+        let leader = self.world.invariants.leader_of(self.world.shard_map().group_of(slot));
         let node = leader.filter(|_| random.u8(..4) > 0).or(random.choice(self.world.members()));
         redis_clients.node = node.expect("a cluster has members");
         let lines: Vec<_> =
-            batch.iter().flat_map(|&it| trials.begin_attempt(it).redis_commands()).collect();
-        trials_by_connection.push((redis_clients.start(&lines, true, &mut self.world), batch));
+            batch.iter().flat_map(|&it| test_requests.begin_attempt(it).redis_commands()).collect();
+        request_ids_by_connection.push((redis_clients.start(&lines, true, &mut self.world), batch));
     }
 
-    fn collect_redis_trials(&mut self) -> Result<(), Failure> {
-        let LimitTester { trials, redis_clients, trials_by_connection, .. } = &mut self.tester;
+    fn collect_redis_test_replies(&mut self) -> Result<(), Failure> {
+        let LimitTester { test_requests, redis_clients, request_ids_by_connection, .. } =
+            &mut self.limit_tester;
         let mut outcomes = Vec::new();
-        trials_by_connection.retain(|(connection, batch)| {
+        request_ids_by_connection.retain(|(connection, batch)| {
             let Some(replies) = redis_clients.replies(*connection) else { return true };
             let mut replies = replies.iter();
             for &number in batch {
-                let reply = replies.nth(trials.get(number).redis_commands().len() - 1);
-                let outcome = reply.cloned().map_or(TrialOutcome::Unknown, TrialOutcome::Reply);
+                let reply = replies.nth(test_requests.get(number).redis_commands().len() - 1);
+                let outcome =
+                    reply.cloned().map_or(LimitTestOutcome::Unknown, LimitTestOutcome::Reply);
                 outcomes.push((number, outcome));
             }
             false
         });
-        outcomes.iter().try_for_each(|(number, it)| self.record_trial_outcome(*number, it))
+        outcomes.iter().try_for_each(|(number, it)| self.record_limit_test(*number, it))
     }
 
-    fn record_trial_outcome(&mut self, number: usize, told: &TrialOutcome) -> Result<(), Failure> {
-        let checked = self.tester.trials.record_outcome(number, told, &self.plan.spec);
+    fn record_limit_test(&mut self, id: usize, outcome: &LimitTestOutcome) -> Result<(), Failure> {
+        let checked = self.limit_tester.test_requests.record_outcome(id, outcome, &self.plan.spec);
         let event = checked.map_err(|(what, detail)| self.failure(what, detail))?;
         self.observations.count(event);
         Ok(())

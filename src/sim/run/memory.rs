@@ -10,7 +10,7 @@ use sunstar_client::{Rejection, Reply};
 
 use super::Run;
 use super::limit_tester::{HASH_TAGS, REPLY_TIMEOUT};
-use crate::limit_trials::{FILLER_VALUE_BYTES, TrialOutcome, filler_key};
+use crate::limit_trials::{FILLER_VALUE_BYTES, LimitTestOutcome, filler_key};
 use crate::run_report::Failure;
 
 /// The fixed part of the documented memory overshoot: a node may exceed its limit by a quarter plus this many bytes.
@@ -22,7 +22,7 @@ const SESSION_BYTES_PER_GROUP: u64 = 4 << 10;
 /// How long writes may still be rejected after memory was freed.
 const RECOVERY_TIMEOUT: Micros = Micros::from_secs(5);
 
-const MEMORY_FULL_ERROR: TrialOutcome = TrialOutcome::Rejected(Rejection::MemoryFull);
+const MEMORY_FULL_ERROR: LimitTestOutcome = LimitTestOutcome::Rejected(Rejection::MemoryFull);
 
 type KeyedCommand = (String, Vec<u8>);
 
@@ -37,13 +37,13 @@ impl Run<'_, '_> {
     }
 
     /// Stops testing resource limits and deletes the values that fill memory, so that later phases can write.
-    pub(super) fn free_filled_memory(&mut self) -> Result<(), Failure> {
+    pub(super) fn delete_memory_filler_values(&mut self) -> Result<(), Failure> {
         let values = self.plan.spec.values_to_fill_memory();
         if values == 0 {
             return Ok(());
         }
-        self.tester.has_stopped = true;
-        self.run_while(self.world.now() + REPLY_TIMEOUT, Self::has_pending_trials)?;
+        self.limit_tester.has_stopped = true;
+        self.run_while(self.world.now() + REPLY_TIMEOUT, Self::has_pending_limit_tests)?;
         let deletions = HASH_TAGS.map(|tag| delete_request(&format!("{{{tag}}}"), 0..2 * values));
         self.run_deletions(&deletions)
     }
@@ -51,11 +51,11 @@ impl Run<'_, '_> {
     /// Fills the memory of a settled cluster through all groups at once, and frees it again.
     pub(super) fn fill_memory(&mut self) -> Result<(), Failure> {
         let values = self.plan.spec.values_to_fill_memory();
-        if values == 0 || !self.all_groups_roll_back() {
+        if values == 0 || !self.all_groups_support_rollback() {
             return Ok(());
         }
-        let tags = self.tag_of_each_group();
-        let held = self.state_bytes().map(|(_, bytes)| bytes).max().unwrap_or(0);
+        let tags = self.hash_tag_per_group();
+        let held = self.state_size_by_node().map(|(_, bytes)| bytes).max().unwrap_or(0);
         let bytes_max =
             held.max(self.plan.spec.memory_max) + SESSION_BYTES_PER_GROUP * tags.len() as u64;
         let (mut next, mut count) = (0, values / 2);
@@ -65,7 +65,7 @@ impl Run<'_, '_> {
             let told = self.run_requests(&calls, false)?;
             self.check_memory(bytes_max)?;
             next += count;
-            if !told.iter().any(|told| matches!(told, TrialOutcome::Reply(Reply::Array(_)))) {
+            if !told.iter().any(|told| matches!(told, LimitTestOutcome::Reply(Reply::Array(_)))) {
                 count /= 4;
             }
         }
@@ -74,7 +74,8 @@ impl Run<'_, '_> {
             [memory_fill_request(tag, next..next + values), delete_request(tag, 0..next)]
         };
         let told = self.run_requests(&tags.iter().flat_map(pair).collect::<Vec<_>>(), false)?;
-        if !told.chunks(2).all(|told| matches!(told[1], TrialOutcome::Reply(Reply::Integer(_)))) {
+        if !told.chunks(2).all(|told| matches!(told[1], LimitTestOutcome::Reply(Reply::Integer(_))))
+        {
             return Err(self.failure("full memory refuses a deletion", format!("{told:?}")));
         }
         self.check_memory(bytes_max)?;
@@ -93,7 +94,7 @@ impl Run<'_, '_> {
         // Try twice, because the first attempt may use an expired session.
         for _ in 0..2 {
             match self.run_requests(deletions, false)? {
-                outcomes if outcomes.iter().all(|it| matches!(it, TrialOutcome::Reply(_))) => {
+                outcomes if outcomes.iter().all(|it| matches!(it, LimitTestOutcome::Reply(_))) => {
                     return Ok(());
                 }
                 outcomes if outcomes.contains(&MEMORY_FULL_ERROR) => break,
@@ -104,7 +105,8 @@ impl Run<'_, '_> {
     }
 
     fn check_memory(&self, bytes_max: u64) -> Result<(), Failure> {
-        let Some((node, bytes)) = self.state_bytes().find(|&(_, bytes)| bytes > bytes_max) else {
+        let Some((node, bytes)) = self.state_size_by_node().find(|&(_, bytes)| bytes > bytes_max)
+        else {
             return Ok(());
         };
         let detail = format!("{node} holds {bytes} bytes, and may hold {bytes_max}");
@@ -112,15 +114,15 @@ impl Run<'_, '_> {
     }
 
     /// Returns the total state size of each running node.
-    fn state_bytes(&self) -> impl Iterator<Item = (NodeId, u64)> {
+    fn state_size_by_node(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.world.nodes.values().filter_map(|node| {
             let cores = node.process.as_ref()?.cores();
             Some((node.id, cores.map(|core| core.reactor.status(false).state_bytes).sum()))
         })
     }
 
-    fn tag_of_each_group(&self) -> Vec<String> {
-        let map = self.world.map();
+    fn hash_tag_per_group(&self) -> Vec<String> {
+        let map = self.world.shard_map();
         let owners = map.groups.iter().map(|it| map.owned_slots(it.id)).filter(|it| !it.is_empty());
         let tags = || (0_u64..).map(|number| format!("{{fill{number}}}"));
         let slot_of = |tag: &str| Slot::of_key(tag.as_bytes());

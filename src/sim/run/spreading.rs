@@ -10,9 +10,9 @@ use super::Run;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(2);
 
-const REPORTED_CORES: u16 = 8;
+const REPORTED_CORE_COUNT: u16 = 8;
 
-/// The mean pauses of the pipeline clients while slots are stable, and during migrations, which take milliseconds.
+/// The mean pause between a client's pipelines. It is shorter during slot migrations, which last only milliseconds.
 const STEADY_PAUSE_US: u64 = 25_000;
 const MIGRATION_PAUSE_US: u64 = 1_000;
 
@@ -21,8 +21,7 @@ impl Run<'_, '_> {
     /// Evaluated at every event, since a migration may finish within one simulation round.
     pub(super) fn pipeline_pause_us(&self) -> Option<u64> {
         (self.limits.spreading && self.is_load_on).then(|| {
-            // Also use the short pause under the initial shard map, or clients would sleep through the first slot
-            // migration.
+            // Clients pause only briefly during migrations, and also before the first one, or they would sleep through it.
             let is_steady = self.world.env.newest_map.epoch > FIRST_EPOCH
                 && self.world.invariants.migrating_groups().is_empty();
             if is_steady { STEADY_PAUSE_US } else { MIGRATION_PAUSE_US }
@@ -33,16 +32,16 @@ impl Run<'_, '_> {
         let (now, map) = (self.world.now(), self.world.env.newest_map.clone());
         if map.layout.is_automatic() && self.is_load_on && self.next_load_report_at <= now {
             self.next_load_report_at = now + REPORT_INTERVAL;
-            let load = || saturated_load(&map);
+            let load = || load_with_saturated_core(&map);
             self.world.send_reports(|it, _| MasterRequest::Report { node: it.node, load: load() });
         }
     }
 }
 
 /// Returns a fake load report in which single-key commands saturate the core of the first group that owns slots.
-fn saturated_load(map: &ShardMap) -> NodeLoad {
-    let mut cores = vec![CoreLoad::default(); REPORTED_CORES.into()];
-    let home = ShardMap::home_core(map.owning_groups()[0], REPORTED_CORES);
+fn load_with_saturated_core(map: &ShardMap) -> NodeLoad {
+    let mut cores = vec![CoreLoad::default(); REPORTED_CORE_COUNT.into()];
+    let home = ShardMap::core_of_group(map.owning_groups()[0], REPORTED_CORE_COUNT);
     cores[usize::from(home.0)] =
         CoreLoad { cpu: 1_000_000, commands: 100_000, samples: 1_000, ..CoreLoad::default() };
     NodeLoad { cores, spare_cpu: u32::MAX, ..NodeLoad::default() }

@@ -12,18 +12,18 @@ use sunstar_base::{Micros, NodeId, Time};
 use sunstar_placement::{NodeState, PolicyOverrides, ShardMap};
 use sunstar_reactor::MasterRequest;
 
-use super::{ELECTION_TIMEOUTS_MAX, Run};
-use crate::process::Process;
+use super::{RECOVERY_IN_TIMEOUTS_MAX, Run};
+use crate::process::SimulatedProcess;
 use crate::reports;
 use crate::run_report::Failure;
-use crate::volume_loss::rejected_disk;
+use crate::volume_loss::rejected_incarnation;
 
 const REPORT_INTERVAL: Micros = Micros::from_secs(1);
 
 const ZONE_COUNT: u64 = 3;
 
 impl Run<'_, '_> {
-    pub(super) fn drive_supervision(&mut self) {
+    pub(super) fn send_due_node_reports(&mut self) {
         let (now, map) = (self.world.now(), self.world.env.newest_map.clone());
         let is_needed = self.is_load_on || !self.world.disk_repairs.no_disk_is_lost();
         if !self.limits.supervised || !is_needed || now < self.next_state_report_at {
@@ -32,7 +32,7 @@ impl Run<'_, '_> {
         self.next_state_report_at = now + REPORT_INTERVAL;
         let answers = self.world.send_reports(|process, now| MasterRequest::State {
             node: process.node,
-            state: Box::new(zoned_node_report(process, &map, now)),
+            state: Box::new(node_report_with_zone(process, &map, now)),
         });
         for (by, view) in answers {
             for node in view.outlook.into_iter().flat_map(|it| it.chores.readmit) {
@@ -61,7 +61,7 @@ impl Run<'_, '_> {
         if !self.limits.supervised {
             return Ok(());
         }
-        let until = self.world.now() + self.n_election_timeouts(ELECTION_TIMEOUTS_MAX);
+        let until = self.world.now() + self.n_election_timeouts(RECOVERY_IN_TIMEOUTS_MAX);
         self.run_while(until, |run| run.world.group_with_wrong_voters().is_some())?;
         let Some(group) = self.world.group_with_wrong_voters() else { return Ok(()) };
         let detail = format!("{group}\n{}", self.world.describe_replicas());
@@ -74,15 +74,14 @@ fn zone_of(node: NodeId) -> String {
     format!("z{}", (node.0 - 1) / 2 % ZONE_COUNT)
 }
 
-fn zoned_node_report(process: &Process, map: &ShardMap, now: Time) -> NodeState {
+fn node_report_with_zone(process: &SimulatedProcess, map: &ShardMap, now: Time) -> NodeState {
     let peers = process.peering().nodes().keys().copied();
+    let flags =
+        PolicyOverrides { replace_after_s: Some(1), ..PolicyOverrides::for_new_cluster(true) };
     NodeState {
         zone: zone_of(process.node),
-        flags: PolicyOverrides {
-            replace_after_s: Some(1),
-            ..PolicyOverrides::for_new_cluster(true)
-        },
-        refused: peers.filter(|&node| rejected_disk(process, now, node).is_some()).collect(),
+        flags,
+        refused: peers.filter(|&node| rejected_incarnation(process, now, node).is_some()).collect(),
         ..reports::node_report(process, map, now)
     }
 }

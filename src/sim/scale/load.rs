@@ -10,7 +10,7 @@ use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_client::Options;
 use sunstar_history::{self as history, Operation, Outcome};
 
-use crate::client::{Client, Records};
+use crate::client::{Client, CommandHistory};
 use crate::packet::Port;
 use crate::world::{ClientEvent, World};
 
@@ -28,9 +28,9 @@ const PIPELINE_LENGTH: usize = 4;
 
 pub(super) struct LoadGenerator {
     client: Client,
-    records: Records,
+    records: CommandHistory,
     /// The number of `records` already included in a phase's statistics.
-    records_counted: usize,
+    reported_record_count: usize,
     random: Rng,
     key_count: u64,
     value_bytes: usize,
@@ -42,7 +42,7 @@ pub(super) struct LoadGenerator {
     pub(super) bytes_per_round: u64,
     /// The replies so far to each pipeline in flight.
     pipelines: VecMap<ConnectionId, String>,
-    last_connection: u64,
+    last_connection_id: u64,
     /// The errors that Redis clients have got since they were last counted.
     errors: u64,
 }
@@ -53,8 +53,8 @@ impl LoadGenerator {
         let (options, never) = (Options::default(), Time(u64::MAX / 2));
         Self {
             client: Client::new(NATIVE_ID, &world.addresses(), options, random.fork(), never),
-            records: Records::new(),
-            records_counted: 0,
+            records: CommandHistory::new(),
+            reported_record_count: 0,
             random,
             key_count,
             value_bytes,
@@ -62,7 +62,7 @@ impl LoadGenerator {
             is_active: false,
             bytes_per_round: 0,
             pipelines: VecMap::new(),
-            last_connection: 0,
+            last_connection_id: 0,
             errors: 0,
         }
     }
@@ -99,7 +99,7 @@ impl LoadGenerator {
             let key = key_name(self.key_count + self.random.u64(..COUNTER_COUNT));
             self.client.submit(key, operation, world.now());
         }
-        self.poll_native(world);
+        self.poll_native_client(world);
         self.send_pipeline(world);
     }
 
@@ -109,14 +109,14 @@ impl LoadGenerator {
         for number in 0..self.key_count + COUNTER_COUNT {
             self.client.submit(key_name(number), Operation::Get, world.now());
         }
-        self.poll_native(world);
+        self.poll_native_client(world);
     }
 
-    pub(super) fn handle(&mut self, event: ClientEvent, world: &mut World) {
+    pub(super) fn handle_client_event(&mut self, event: ClientEvent, world: &mut World) {
         match event {
             _ if event.client() == NATIVE_ID => {
-                self.client.handle(&event, world.now());
-                self.poll_native(world);
+                self.client.handle_client_event(&event, world.now());
+                self.poll_native_client(world);
             }
             ClientEvent::Received { connection, bytes } => {
                 let replies = self.pipelines.get_mut(&connection).expect("it is open");
@@ -134,7 +134,8 @@ impl LoadGenerator {
 
     /// Returns the number of failed commands since the last call, and the highest latency of a native command.
     pub(super) fn take_failures_and_latency(&mut self) -> (u64, Micros) {
-        let new = &self.records[std::mem::replace(&mut self.records_counted, self.records.len())..];
+        let new =
+            &self.records[std::mem::replace(&mut self.reported_record_count, self.records.len())..];
         let failed = new.iter().filter(|it| !matches!(it.outcome, Outcome::Applied(_))).count();
         let slowest = new.iter().map(|it| it.completed.since(it.invoked)).max();
         (failed as u64 + std::mem::take(&mut self.errors), slowest.unwrap_or_default())
@@ -152,20 +153,20 @@ impl LoadGenerator {
         self.client.submit(key_name(number), Operation::Put { value }, now);
     }
 
-    fn poll_native(&mut self, world: &mut World) {
+    fn poll_native_client(&mut self, world: &mut World) {
         let result = self.client.run_due_work(None, world, &mut self.records);
         result.unwrap_or_else(|it| panic!("{it}"));
     }
 
     /// Sends a Redis pipeline. All go to the first node, so that its cores end up forwarding to the whole cluster.
     fn send_pipeline(&mut self, world: &mut World) {
-        self.last_connection += 1;
-        let (connection, mut commands) = (ConnectionId(self.last_connection), String::new());
+        self.last_connection_id += 1;
+        let (connection, mut commands) = (ConnectionId(self.last_connection_id), String::new());
         for _ in 0..PIPELINE_LENGTH {
             _ = write!(commands, "INCR r{}\r\n", self.random.u16(..));
         }
         self.pipelines.insert(connection, String::new());
-        world.connect(connection, &Port::Redis.address(world.map().nodes[0].id));
+        world.connect(connection, &Port::Redis.address(world.shard_map().nodes[0].id));
         world.send_uncorrupted(connection, commands.as_bytes());
     }
 }

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use super::deadlines::{DEADLINE_MAX, LINEAR_SCAN_MAX, TTL_BIT, split_deadline};
+use super::deadlines::{DEADLINE_MAX, TTL_BIT, UNINDEXED_DEADLINES_MAX, split_deadline};
 use super::element::{Element, Kind};
-use super::large::{Large, tree_key};
+use super::large::{LargeCollection, tree_key};
 use crate::tree::{Item, ItemIter};
 
 /// A hash field's value and expiry time.
@@ -18,16 +18,20 @@ pub struct HashField<'a> {
 }
 
 /// An iterator over a range of a hash's unexpired fields, with their deadlines.
-pub(super) enum FieldIter<'a> {
+pub(super) enum UnexpiredFieldIter<'a> {
     /// No field has expired, so the tree is iterated directly.
-    All(ItemIter<'a>),
+    NoneExpired(ItemIter<'a>),
     /// Skips expired fields: yields the persistent fields first, then the rest in deadline order.
-    Live { hash: &'a Large, expired: usize, ranks: Range<usize> },
+    SkippingExpired {
+        collection: &'a LargeCollection,
+        expired_field_count: usize,
+        remaining_ranks: Range<usize>,
+    },
 }
 
-impl Large {
+impl LargeCollection {
     /// Returns a hash field, even if it has expired.
-    pub(crate) fn field(&self, name: &[u8]) -> Option<HashField<'_>> {
+    pub(crate) fn hash_field_even_if_expired(&self, name: &[u8]) -> Option<HashField<'_>> {
         let order = tree_key(Kind::Hash, name).0;
         let item =
             self.items.get((order | TTL_BIT, name)).or_else(|| self.items.get((order, name)));
@@ -59,28 +63,28 @@ impl Large {
     /// Returns the `rank`th earliest field deadline, if there is one.
     pub(crate) fn deadline_at(&self, rank: usize) -> Option<u64> {
         (rank < self.expiring_count()).then(|| match self.secondary_index.len() {
-            0 => self.nth_deadline_by_scan(rank).0,
-            _ => self.secondary_index.at(rank).order >> 16,
+            0 => self.scan_for_nth_deadline(rank).0,
+            _ => self.secondary_index.item_at(rank).order >> 16,
         })
     }
 
     /// Returns the latest field deadline at or before `now_ms`, and the earliest one after it.
-    pub(crate) fn last_and_next_expiry(&self, now_ms: u64) -> [Option<u64>; 2] {
+    pub(crate) fn previous_and_next_expiry(&self, now_ms: u64) -> [Option<u64>; 2] {
         let due = self.count_expired(now_ms);
         [due.checked_sub(1).and_then(|rank| self.deadline_at(rank)), self.deadline_at(due)]
     }
 
     /// Returns when the last field expires, or `None` if any field is persistent.
-    pub(crate) fn last_deadline(&self) -> Option<u64> {
+    pub(crate) fn last_field_deadline(&self) -> Option<u64> {
         self.deadline_at(self.len().checked_sub(1)?)
     }
 
     /// Converts a field's rank in deadline order to its rank in `items`.
     pub(super) fn rank_by_deadline(&self, rank: usize) -> usize {
         if self.secondary_index.len() == 0 {
-            return self.nth_deadline_by_scan(rank).1;
+            return self.scan_for_nth_deadline(rank).1;
         }
-        let row = self.secondary_index.at(rank);
+        let row = self.secondary_index.item_at(rank);
         let (&low, ordinal) = row.name.split_first_chunk().expect("it begins with a hash");
         let ordinal = ordinal.try_into().map_or(0, u32::from_be_bytes);
         let order = TTL_BIT | (row.order & 0xffff) << 32 | u64::from(u32::from_be_bytes(low));
@@ -97,51 +101,54 @@ impl Large {
         self.items.items(ranks.clone()).map(|item| split_deadline(item).1).zip(ranks)
     }
 
-    /// Finds the `rank`th deadline and its field's position by scanning. Ties sort as on replicas that have a deadline
-    /// index.
-    fn nth_deadline_by_scan(&self, rank: usize) -> (u64, usize) {
-        let mut rows = [(0, 0); LINEAR_SCAN_MAX];
+    /// Scans for the `rank`th earliest field expiry, and returns it with the field's position. Ties are ordered as the
+    /// deadline index would order them, so that replicas with and without one agree.
+    fn scan_for_nth_deadline(&self, rank: usize) -> (u64, usize) {
+        let mut rows = [(0, 0); UNINDEXED_DEADLINES_MAX];
         rows.iter_mut().zip(self.scan_deadlines()).for_each(|(target, row)| *target = row);
         *rows[..self.expiring_count()].select_nth_unstable(rank).1
     }
 }
 
-impl<'a> FieldIter<'a> {
-    pub(super) fn new(hash: &'a Large, now_ms: u64, ranks: Range<usize>) -> Self {
-        match hash.count_expired(now_ms) {
-            0 => Self::All(hash.items.items(ranks)),
-            expired => {
-                let ranks = ranks.start..ranks.end.min(hash.len() - expired);
-                Self::Live { hash, expired, ranks }
+impl<'a> UnexpiredFieldIter<'a> {
+    pub(super) fn new(collection: &'a LargeCollection, now_ms: u64, ranks: Range<usize>) -> Self {
+        match collection.count_expired(now_ms) {
+            0 => Self::NoneExpired(collection.items.items(ranks)),
+            expired_field_count => {
+                let end = ranks.end.min(collection.len() - expired_field_count);
+                let remaining_ranks = ranks.start..end;
+                Self::SkippingExpired { collection, expired_field_count, remaining_ranks }
             }
         }
     }
 
-    fn unexpired_field_at(hash: &'a Large, due: usize, rank: usize) -> Item<'a> {
+    fn unexpired_field_at(hash: &'a LargeCollection, due: usize, rank: usize) -> Item<'a> {
         let timed = rank.checked_sub(hash.non_expiring_count());
-        hash.items.at(timed.map_or(rank, |rank| hash.rank_by_deadline(due + rank)))
+        hash.items.item_at(timed.map_or(rank, |rank| hash.rank_by_deadline(due + rank)))
     }
 }
 
-impl<'a> Iterator for FieldIter<'a> {
+impl<'a> Iterator for UnexpiredFieldIter<'a> {
     type Item = (Element<'a>, u64);
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(split_deadline(match self {
-            Self::All(items) => items.next()?,
-            Self::Live { hash, expired, ranks } => {
-                Self::unexpired_field_at(hash, *expired, ranks.next()?)
+            Self::NoneExpired(items) => items.next()?,
+            Self::SkippingExpired { collection, expired_field_count, remaining_ranks } => {
+                let rank = remaining_ranks.next()?;
+                Self::unexpired_field_at(collection, *expired_field_count, rank)
             }
         }))
     }
 }
 
-impl DoubleEndedIterator for FieldIter<'_> {
+impl DoubleEndedIterator for UnexpiredFieldIter<'_> {
     fn next_back(&mut self) -> Option<Self::Item> {
         Some(split_deadline(match self {
-            Self::All(items) => items.next_back()?,
-            Self::Live { hash, expired, ranks } => {
-                Self::unexpired_field_at(hash, *expired, ranks.next_back()?)
+            Self::NoneExpired(items) => items.next_back()?,
+            Self::SkippingExpired { collection, expired_field_count, remaining_ranks } => {
+                let rank = remaining_ranks.next_back()?;
+                Self::unexpired_field_at(collection, *expired_field_count, rank)
             }
         }))
     }
@@ -154,8 +161,8 @@ mod tests {
 
     #[test]
     fn colliding_fields_sort_equally_with_and_without_an_index() {
-        for others in [0, LINEAR_SCAN_MAX as u64] {
-            let mut hash = Large::new(Kind::Hash);
+        for others in [0, UNINDEXED_DEADLINES_MAX as u64] {
+            let mut hash = LargeCollection::new(Kind::Hash);
             let (orders, value) =
                 ((0..others).map(|it| TTL_BIT | (9 + it)), &append_deadline(b"", 99));
             orders.clone().for_each(|order| hash.put(Item { order, name: b"z", value }));
@@ -164,8 +171,8 @@ mod tests {
             }
             orders.for_each(|order| assert!(hash.remove((order, b"z"))));
             assert_eq!(hash.secondary_index.len() > 0, others > 0);
-            let names = |hash: &Large| -> Vec<u8> {
-                let name = |rank| hash.items.at(hash.rank_by_deadline(rank)).name[0];
+            let names = |hash: &LargeCollection| -> Vec<u8> {
+                let name = |rank| hash.items.item_at(hash.rank_by_deadline(rank)).name[0];
                 (0..hash.len()).map(name).collect()
             };
             assert_eq!((names(&hash), hash.count_expired(7)), (b"acdb".to_vec(), 3));

@@ -21,7 +21,7 @@ pub(super) const DEADLINE_BYTES: usize = 6;
 pub(super) const DEADLINE_MAX: u64 = (1 << 48) - 1;
 
 /// The most field deadlines that are searched linearly. An index would double the memory of a small hash.
-pub(super) const LINEAR_SCAN_MAX: usize = 31;
+pub(super) const UNINDEXED_DEADLINES_MAX: usize = 31;
 
 /// Returns whether a hash field's stored value ends with an expiry time.
 #[inline]
@@ -29,7 +29,7 @@ pub(super) fn has_deadline(kind: Kind, order: u64) -> bool {
     kind == Kind::Hash && order >= TTL_BIT
 }
 
-/// Returns whether an untrusted field value ends with a non-zero deadline.
+/// Checks that a hash field's encoded value, from untrusted input, ends with a non-zero expiry time.
 pub(super) fn ends_with_deadline(value: &[u8]) -> bool {
     value.last_chunk::<DEADLINE_BYTES>().is_some_and(|deadline| *deadline != [0; DEADLINE_BYTES])
 }
@@ -52,17 +52,16 @@ pub(super) fn split_deadline(item: Item<'_>) -> (Element<'_>, u64) {
     (Element { name: item.name, value }, u64::from_le_bytes(deadline))
 }
 
-/// Returns a field's key in the deadline index. Further fields with the same hash and deadline append an ordinal to the
-/// name.
-fn index_key(item: Item<'_>) -> (u64, [u8; 4]) {
+/// Returns a field's key in the expiry index: its deadline and name hash. The caller adds a counter on collisions.
+fn deadline_index_key(item: Item<'_>) -> (u64, [u8; 4]) {
     let [_, _, a, b, low @ ..] = item.order.to_be_bytes();
     (split_deadline(item).1 << 16 | u64::from(u16::from_be_bytes([a, b])), low)
 }
 
-pub(super) fn add_to_index(index: &mut Tree, item: Item<'_>) {
-    let (order, low) = index_key(item);
+pub(super) fn add_to_deadline_index(index: &mut Tree, item: Item<'_>) {
+    let (order, low) = deadline_index_key(item);
     for ordinal in 0_u32.. {
-        let (name, mut is_taken) = (index_row_name(low, ordinal), false);
+        let (name, mut is_taken) = (deadline_index_row_name(low, ordinal), false);
         let name = if ordinal == 0 { &low[..] } else { &name[..] };
         index.put(Item { order, name, value: &[] }, &mut |_| is_taken = true);
         if !is_taken {
@@ -71,12 +70,13 @@ pub(super) fn add_to_index(index: &mut Tree, item: Item<'_>) {
     }
 }
 
-/// Removes a field's row from the deadline index. Among rows that differ only in their ordinal, removes the last.
-pub(super) fn remove_from_index(index: &mut Tree, item: Item<'_>) {
-    let (order, low) = index_key(item);
-    index.remove(index.rank((order, &index_row_name(low, u32::MAX))) - 1, &mut |_| {});
+/// Removes a hash field from the index of expiry times. Fields with equal index keys have interchangeable, numbered
+/// rows, so the highest-numbered one is removed.
+pub(super) fn remove_from_deadline_index(index: &mut Tree, item: Item<'_>) {
+    let (order, low) = deadline_index_key(item);
+    index.remove(index.rank((order, &deadline_index_row_name(low, u32::MAX))) - 1, &mut |_| {});
 }
 
-fn index_row_name(low: [u8; 4], ordinal: u32) -> [u8; 8] {
+fn deadline_index_row_name(low: [u8; 4], ordinal: u32) -> [u8; 8] {
     (u64::from(u32::from_be_bytes(low)) << 32 | u64::from(ordinal)).to_be_bytes()
 }

@@ -23,7 +23,7 @@ pub enum Kind {
 pub struct Element<'a> {
     /// The field, the member or the ID; empty in a list.
     pub name: &'a [u8],
-    /// The field value, score or list value. Empty in a set.
+    /// A hash field's value, a sorted set member's score, or a list element. Empty for a set member.
     pub value: &'a [u8],
 }
 
@@ -50,7 +50,7 @@ impl<'a> Element<'a> {
         score::decode(self.value)
     }
 
-    pub(super) fn score_key(&self) -> Key<'a> {
+    pub(super) fn sort_key_by_score(&self) -> Key<'a> {
         (score::sort_key(self.score()), self.name)
     }
 }

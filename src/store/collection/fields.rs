@@ -3,10 +3,10 @@
 //! Millions of fields may expire at once, and each log entry removes only some. So a field is hidden from its deadline
 //! on, and only a scan spends time on hidden fields.
 
-use super::deadline_order::{FieldIter, HashField};
+use super::deadline_order::{HashField, UnexpiredFieldIter};
 use super::deadlines::{self, DEADLINE_MAX, TTL_BIT};
 use super::element::{Element, Kind};
-use super::large::{Large, tree_key};
+use super::large::{LargeCollection, tree_key};
 use super::value::{Collection, Storage, charge_element_read};
 use crate::tree::Item;
 
@@ -18,7 +18,7 @@ impl Collection<'_> {
     }
 
     #[inline]
-    pub(crate) fn as_expiring_hash(&self) -> Option<&Large> {
+    pub(crate) fn as_expiring_hash(&self) -> Option<&LargeCollection> {
         match &self.storage {
             Storage::Large(large) if large.has_deadlines() => Some(large),
             _ => None,
@@ -44,12 +44,12 @@ impl Collection<'_> {
             return self.get(name).map(|value| HashField { value, deadline: 0 });
         };
         self.charge_lookup_cost(name);
-        hash.field(name).filter(|field| self.is_unexpired(field.deadline))
+        hash.hash_field_even_if_expired(name).filter(|field| self.is_unexpired(field.deadline))
     }
 
     /// All fields of a hash, each with its deadline or 0.
     pub(super) fn fields(&self) -> Option<impl Iterator<Item = (Element<'_>, u64)>> {
-        let fields = FieldIter::new(self.as_expiring_hash()?, self.now_ms, 0..self.len());
+        let fields = UnexpiredFieldIter::new(self.as_expiring_hash()?, self.now_ms, 0..self.len());
         Some(fields.map(|(field, deadline)| (charge_element_read(field), deadline)))
     }
 
@@ -121,10 +121,11 @@ impl Collection<'_> {
         count
     }
 
-    /// Implements [`Self::scan`] by merging expiring and persistent fields, so a TTL change keeps a field's cursor.
+    /// Implements [`Self::scan`] for hashes that store fields with and without a TTL apart. Both are scanned in one
+    /// merged order, so changing a field's TTL does not move it relative to the cursor.
     pub(super) fn scan_fields<'s>(
         &self,
-        hash: &'s Large,
+        hash: &'s LargeCollection,
         cursor: u64,
         mut visit: impl FnMut(Option<Element<'s>>) -> bool,
     ) -> u64 {

@@ -3,9 +3,9 @@
 //! Replicas reject commands by these estimates, so they depend only on the content, not on the tree's shape, and never
 //! rise when an element is removed. `tests/system/limits/memory.py` compares them with resident memory.
 
-use super::deadlines::LINEAR_SCAN_MAX;
+use super::deadlines::UNINDEXED_DEADLINES_MAX;
 use super::element::Kind;
-use super::large::Large;
+use super::large::LargeCollection;
 use crate::allocation::{MemoryCost, ONE_BYTE_GROWTH_MAX};
 use crate::tree::PartialItem;
 
@@ -13,16 +13,16 @@ use crate::tree::PartialItem;
 const COLLECTION_OVERHEAD: u64 = 128;
 
 /// The overhead of a tree's first leaf.
-const LEAF_BYTES: u64 = 40;
+const FIRST_LEAF_OVERHEAD: u64 = 40;
 
-/// A tree above this many bytes is assumed to have several leaves, and thus a mostly empty root.
+/// Above this size, the estimate assumes that a B-tree has several leaves, and adds a mostly empty root node.
 const SINGLE_LEAF_BYTES_MAX: u64 = 2 << 10;
-const ROOT_BYTES: u64 = 500;
+const TREE_ROOT_OVERHEAD: u64 = 500;
 
-/// The memory overhead per tree item: its offset, its sort key and a share of the nodes. Sort keys that are close
-/// together take less space. That holds for streams, for lists until insertions, sometimes for scores, and never for
-/// hashed names.
-const ENTRY_ITEM_BYTES: u64 = 7;
+/// The overhead in bytes per B-tree item, by kind: its offset, its sort key and its share of the tree's nodes. Close
+/// sort keys are stored in fewer bytes. They are close in streams, in lists without insertions in the middle, sometimes
+/// for scores, and never for hashed names.
+const STREAM_ITEM_BYTES: u64 = 7;
 const LIST_ITEM_BYTES: u64 = 8;
 const HASHED_ITEM_BYTES: u64 = 16;
 const SCORED_ITEM_BYTES: u64 = 12;
@@ -31,7 +31,7 @@ const DEADLINE_ROW_BYTES: u64 = 16;
 
 /// The overheads under cluster versions 4 and 5: per collection, per item, per leaf (with its share of the branches),
 /// and per deadline index row (with its share of a leaf).
-const LEGACY_COLLECTION_BYTES: u64 = 100;
+const LEGACY_COLLECTION_OVERHEAD: u64 = 100;
 const LEGACY_ITEM_BYTES: u64 = 19;
 const LEGACY_LEAF_BYTES: u64 = 120;
 const LEGACY_DEADLINE_ROW_BYTES: u64 = 30;
@@ -39,23 +39,23 @@ const LEGACY_DEADLINE_ROW_BYTES: u64 = 30;
 /// The per-item overhead under cluster versions 1 to 3.
 const V3_ITEM_BYTES: u64 = 24;
 
-impl Large {
-    /// Returns the memory estimate under both the current and the legacy accounting.
+impl LargeCollection {
+    /// Returns two memory estimates: by the current formula, and by that of cluster versions 4 and 5.
     #[inline]
     pub(crate) fn memory_cost(&self) -> MemoryCost {
-        MemoryCost { actual: self.memory_bytes(), legacy: self.legacy_memory_bytes() }
+        MemoryCost { actual: self.memory_bytes(), legacy_bytes: self.legacy_memory_bytes() }
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         let (size, len) = (self.size() as u64, self.len() as u64);
-        // Headers, branches and the allocator's rounding add a sixth to the bytes of items, but little to a very large one.
+        // Estimate headers, branches and allocator rounding at a sixth of the items' bytes, with a cap per item.
         let spare = (size / 6).min(len * ONE_BYTE_GROWTH_MAX);
         // Lists and streams grow at their ends and so fill their leaves, unless only a few items fit in a leaf.
         let filled =
             |item_bytes| spare.max((size / 12).min(len * ONE_BYTE_GROWTH_MAX) + len * item_bytes);
         let trees = match self.kind {
             Kind::List => tree_memory(size + filled(LIST_ITEM_BYTES)),
-            Kind::Stream => tree_memory(size + filled(ENTRY_ITEM_BYTES)),
+            Kind::Stream => tree_memory(size + filled(STREAM_ITEM_BYTES)),
             Kind::Set | Kind::Hash => tree_memory(size + spare + len * HASHED_ITEM_BYTES),
             Kind::SortedSet => {
                 tree_memory(size + spare + len * HASHED_ITEM_BYTES)
@@ -63,7 +63,7 @@ impl Large {
             }
         };
         let timed = self.expiring_count();
-        let is_indexed = timed > LINEAR_SCAN_MAX;
+        let is_indexed = timed > UNINDEXED_DEADLINES_MAX;
         let rows = if is_indexed { tree_memory(timed as u64 * DEADLINE_ROW_BYTES) } else { 0 };
         COLLECTION_OVERHEAD + trees + rows + self.partial_item_bytes()
     }
@@ -71,8 +71,8 @@ impl Large {
     /// Returns the memory estimate of cluster versions 4 and 5, which is needed to replay their log entries.
     fn legacy_memory_bytes(&self) -> u64 {
         let (size, len) = (self.size() as u64, self.len() as u64);
-        // In the legacy layout, lists and streams had full leaves, and other leaves were about two thirds full.
-        let (by_items, by_bytes) = if self.grows_at_ends() {
+        // Estimate the B-tree leaves as old versions did: full for lists and streams, otherwise about two thirds full.
+        let (by_items, by_bytes) = if self.is_list_or_stream() {
             (len.div_ceil(31), size / 1_900)
         } else {
             (len.div_ceil(21), size / 1_400)
@@ -82,13 +82,14 @@ impl Large {
         let tree = size + spare + len * LEGACY_ITEM_BYTES + leaves * LEGACY_LEAF_BYTES;
         let timed = self.expiring_count();
         let rows = LEGACY_LEAF_BYTES + timed as u64 * LEGACY_DEADLINE_ROW_BYTES;
-        let rows = if timed > LINEAR_SCAN_MAX { rows } else { 0 };
-        LEGACY_COLLECTION_BYTES + rows + self.tree_count() * tree + self.partial_item_bytes()
+        let rows = if timed > UNINDEXED_DEADLINES_MAX { rows } else { 0 };
+        let trees = self.trees_per_element() * tree;
+        LEGACY_COLLECTION_OVERHEAD + rows + trees + self.partial_item_bytes()
     }
 
     #[inline]
     pub(crate) fn v3_memory_bytes(&self) -> u64 {
-        self.tree_count() * (self.size() as u64 + self.len() as u64 * V3_ITEM_BYTES)
+        self.trees_per_element() * (self.size() as u64 + self.len() as u64 * V3_ITEM_BYTES)
     }
 
     fn partial_item_bytes(&self) -> u64 {
@@ -97,7 +98,8 @@ impl Large {
 }
 
 const fn tree_memory(bytes: u64) -> u64 {
-    bytes + LEAF_BYTES + if bytes > SINGLE_LEAF_BYTES_MAX { ROOT_BYTES } else { 0 }
+    let root = if bytes > SINGLE_LEAF_BYTES_MAX { TREE_ROOT_OVERHEAD } else { 0 };
+    bytes + FIRST_LEAF_OVERHEAD + root
 }
 
 #[cfg(test)]
@@ -137,13 +139,14 @@ mod tests {
         100 * (COLLECTION_OVERHEAD + trees) / large.memory_bytes()
     }
 
-    const KINDS: [Kind; 5] = [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream];
+    const COLLECTION_KINDS: [Kind; 5] =
+        [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream];
 
     #[test]
     fn the_estimate_tracks_allocations_even_after_removals() {
-        assert!(size_of::<Large>() as u64 + 8 <= COLLECTION_OVERHEAD);
+        assert!(size_of::<LargeCollection>() as u64 + 8 <= COLLECTION_OVERHEAD);
         let mut rng = fastrand::Rng::with_seed(1);
-        for kind in KINDS {
+        for kind in COLLECTION_KINDS {
             for (len, size) in [(5_000, 0), (5_000, 12), (2_000, 100), (300, 700), (99, 5_000)] {
                 let mut all = build_collection(kind, len, size, |len| len);
                 let full = percent_of_estimate(&mut all);
@@ -173,7 +176,7 @@ mod tests {
 
     #[test]
     fn no_removal_raises_the_memory_estimate() {
-        for (kind, size) in KINDS.into_iter().zip([60, 3, 9, 0, 3_000]) {
+        for (kind, size) in COLLECTION_KINDS.into_iter().zip([60, 3, 9, 0, 3_000]) {
             let mut all = build_collection(kind, 600, size, |len| len);
             all.convert_to_large();
             while !all.is_empty() {
@@ -187,7 +190,7 @@ mod tests {
     #[test]
     fn the_legacy_estimate_matches_cluster_version_5() {
         let legacy = |(len, size)| {
-            KINDS.map(|kind| {
+            COLLECTION_KINDS.map(|kind| {
                 let mut all = build_collection(kind, len, size, |len| len);
                 all.convert_to_large().legacy_memory_bytes()
             })

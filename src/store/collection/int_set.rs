@@ -7,7 +7,7 @@ use super::packed::{self, HEADER_BYTES};
 const COMPRESSED_FLAG: u8 = 0x80;
 
 /// The nibble that terminates a member and pads the last byte. Characters are stored as their low nibble.
-const END_NIBBLE: u8 = 0xF;
+const MEMBER_TERMINATOR_NIBBLE: u8 = 0xF;
 const NIBBLE_TO_CHAR: &[u8; 16] = b"0123456789???-??";
 
 #[inline]
@@ -17,11 +17,11 @@ pub(super) fn is_compressed(bytes: &[u8]) -> bool {
 
 /// Compresses a packed set, which must contain only integers, to one nibble per character.
 pub(super) fn compress(set: &[u8]) -> Vec<u8> {
-    sunstar_meter::charge_if_version_counts(set.len() as u64 / 4);
-    let mut halves = [set, &[END_NIBBLE, END_NIBBLE]].concat();
+    sunstar_meter::charge_version_gated(set.len() as u64 / 4);
+    let mut halves = [set, &[MEMBER_TERMINATOR_NIBBLE, MEMBER_TERMINATOR_NIBBLE]].concat();
     let mut at = HEADER_BYTES;
     for member in packed::elements(Kind::Set, set) {
-        halves[at] = END_NIBBLE;
+        halves[at] = MEMBER_TERMINATOR_NIBBLE;
         at += 1 + member.name.len();
     }
     let pairs =
@@ -30,7 +30,7 @@ pub(super) fn compress(set: &[u8]) -> Vec<u8> {
 }
 
 pub(super) fn decompress(bytes: &[u8]) -> Vec<u8> {
-    sunstar_meter::charge_if_version_counts(bytes.len() as u64 / 2);
+    sunstar_meter::charge_version_gated(bytes.len() as u64 / 2);
     let mut set = vec![0; 2 * bytes.len()];
     (set[0], set[1]) = (bytes[0], bytes[1] & !COMPRESSED_FLAG);
     // The output offset at which the current member's length prefix is written.
@@ -38,7 +38,7 @@ pub(super) fn decompress(bytes: &[u8]) -> Vec<u8> {
     for (at, byte) in bytes.iter().enumerate().skip(HEADER_BYTES) {
         for (at, half) in [(2 * at - 1, byte >> 4), (2 * at, byte & 0xF)] {
             set[at] = NIBBLE_TO_CHAR[usize::from(half)];
-            if half == END_NIBBLE && at > start + 1 {
+            if half == MEMBER_TERMINATOR_NIBBLE && at > start + 1 {
                 set[start] = u8::try_from(at - start - 1).unwrap_or(0);
                 start = at;
             }

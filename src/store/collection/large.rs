@@ -18,7 +18,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::deadlines::LINEAR_SCAN_MAX;
+use super::deadlines::UNINDEXED_DEADLINES_MAX;
 use super::element::{Element, Kind};
 use super::undo_log::UndoStep;
 use super::{deadlines, score, undo_log};
@@ -36,14 +36,15 @@ pub(super) const LOOKUP_CPU_COST: u64 = 50;
 const CHANGE_CPU_COST: u64 = 120;
 
 /// The base CPU costs charged for hashing an item, and for copying the tree nodes at both ends of a removed range.
-const HASH_CPU_COST: u64 = 4;
+const ITEM_HASHING_CPU_COST: u64 = 4;
 const BULK_REMOVE_CPU_COST: u64 = 1_000;
 
-/// The range lengths that are removed in bulk. Shorter ranges do not justify rebuilding a leaf, and longer ones need to
-/// yield, which bulk removal cannot.
+/// How many adjacent elements are removed in one bulk operation. For fewer, rebuilding a tree leaf is not worth it.
+/// More would take too long, because a bulk removal cannot pause for other work.
 const BULK_REMOVE_LEN_RANGE: Range<usize> = 16..256;
 
-/// The most bytes that a trim may copy to rebuild a collection, unless the kept elements are a small fraction of it.
+/// A trim may rebuild a collection by copying the elements that it keeps. This limits the bytes copied, unless they are
+/// only a small fraction of the collection.
 const TRIM_COPY_BYTES_MAX: usize = 8 << 20;
 
 /// The sort key of a list's first element, and the gap between the sort keys of pushed elements.
@@ -52,7 +53,7 @@ const LIST_SORT_KEY_GAP: u64 = 1 << 20;
 
 /// A collection stored in copy-on-write trees, which makes it cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Large {
+pub(crate) struct LargeCollection {
     pub(super) kind: Kind,
     pub(super) items: Tree,
     /// The index of a sorted set by score, or of a hash by field deadline. May be empty if a hash has few deadlines.
@@ -60,18 +61,18 @@ pub(crate) struct Large {
     totals: ElementTotals,
     /// The chunks received so far of an element above 1 MiB that is being transferred.
     pub(super) partial_item: Option<Box<PartialItem>>,
-    lazy_free: LazyFreeHandle,
+    lazy_free_handle: LazyFreeHandle,
     undo_log: ActiveUndoLog,
 }
 
 /// A large collection that is borrowed for reading, borrowed for an in-place change, or owned.
-pub(crate) enum LargeRef<'a> {
-    Shared(&'a Large),
-    InPlace(&'a mut Large),
-    Owned(Box<Large>),
+pub(crate) enum LargeCollectionRef<'a> {
+    ReadOnly(&'a LargeCollection),
+    BorrowedMut(&'a mut LargeCollection),
+    Owned(Box<LargeCollection>),
 }
 
-pub(crate) type UndoLog = undo_log::UndoLog<Large>;
+pub(crate) type UndoLog = undo_log::UndoLog<LargeCollection>;
 
 /// The undo log that records a collection's changes, if any. Clones start without one.
 #[derive(Default)]
@@ -86,15 +87,15 @@ impl Clone for ActiveUndoLog {
 #[derive(Clone, Copy, Default)]
 struct ElementTotals {
     hash: u64,
-    size: usize,
+    name_and_value_bytes: usize,
     expiring_fields: usize,
 }
 
-impl Large {
+impl LargeCollection {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (items, secondary_index, totals, partial_item, lazy_free, undo_log) =
+        let (items, secondary_index, totals, partial_item, lazy_free_handle, undo_log) =
             Default::default();
-        Self { kind, items, secondary_index, totals, partial_item, lazy_free, undo_log }
+        Self { kind, items, secondary_index, totals, partial_item, lazy_free_handle, undo_log }
     }
 
     #[inline]
@@ -109,8 +110,8 @@ impl Large {
 
     /// Returns the bytes of all elements if they are stored in a single block.
     #[inline]
-    pub(crate) fn single_block_bytes(&self) -> Option<&[u8]> {
-        self.items.single_block_bytes()
+    pub(crate) fn contents_if_single_block(&self) -> Option<&[u8]> {
+        self.items.contents_if_single_block()
     }
 
     #[inline]
@@ -121,7 +122,8 @@ impl Large {
     /// The sum of the elements' hashes.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
-        self.totals.hash.wrapping_add(self.partial_item.as_deref().map_or(0, PartialItem::hash))
+        let unfinished = self.partial_item.as_deref().map_or(0, PartialItem::hash);
+        self.totals.hash.wrapping_add(unfinished)
     }
 
     pub(crate) fn recomputed_hash(&self) -> u64 {
@@ -132,15 +134,15 @@ impl Large {
     /// Returns the total size of the elements' names and values, in bytes.
     #[inline]
     pub(super) const fn size(&self) -> usize {
-        self.totals.size
+        self.totals.name_and_value_bytes
     }
 
     #[inline]
-    pub(super) fn tree_count(&self) -> u64 {
+    pub(super) fn trees_per_element(&self) -> u64 {
         if self.kind == Kind::SortedSet { 2 } else { 1 }
     }
 
-    pub(super) const fn grows_at_ends(&self) -> bool {
+    pub(super) const fn is_list_or_stream(&self) -> bool {
         matches!(self.kind, Kind::List | Kind::Stream)
     }
 
@@ -163,29 +165,30 @@ impl Large {
                     let (name, value) = bytes.split_at(name_size);
                     self.put(Item { order, name, value });
                 }
-                // Nothing needs restoring, but charge the CPU cost anyway, because old log entries must replay at the
-                // same cost.
-                UndoStep::OverwrittenAgain { item_size } => self.charge_change_cost(item_size),
-                UndoStep::Rebuilt(old) => *self = *old,
+                // There is nothing to undo. Still charge the instructions, so that old log entries replay at the same cost.
+                UndoStep::SavedItemOverwritten { item_size } => {
+                    self.charge_change_cost(item_size);
+                }
+                UndoStep::CollectionRebuilt(old) => *self = *old,
             }
         }
     }
 
     fn charge_change_cost(&self, size: usize) {
-        let work = if self.grows_at_ends() {
+        let work = if self.is_list_or_stream() {
             CHANGE_CPU_COST / 4
         } else {
-            CHANGE_CPU_COST * self.tree_count()
+            CHANGE_CPU_COST * self.trees_per_element()
         };
         meter::charge_bytes(work, 2 * size);
     }
 
     pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFreeHandle) {
-        self.lazy_free = lazy_free;
+        self.lazy_free_handle = lazy_free;
     }
 
     /// Starts an incremental search for the element `name` in a hash, set or sorted set.
-    pub(crate) fn search_for<'a>(&'a self, name: &'a [u8]) -> Option<TreeSearch<'a>> {
+    pub(crate) fn search_for_element<'a>(&'a self, name: &'a [u8]) -> Option<TreeSearch<'a>> {
         TreeSearch::begin(&self.items, tree_key(self.kind, name))
     }
 
@@ -209,12 +212,12 @@ impl Large {
 
     /// Adds or replaces an item.
     pub(super) fn put(&mut self, item: Item<'_>) {
-        self.put_with_hash(&NewItem { item, leaf: None }, item_hash(item));
+        self.put_with_hash(&NewItem { item, prebuilt_leaf: None }, item_hash(item));
     }
 
     /// Adds or replaces the only item of `leaf`, whose hash is given. The value is neither read nor copied.
     pub(super) fn put_prebuilt_leaf(&mut self, leaf: &Leaf, hash: u64) {
-        self.put_with_hash(&NewItem { item: leaf.item(0), leaf: Some(leaf) }, hash);
+        self.put_with_hash(&NewItem { item: leaf.item(0), prebuilt_leaf: Some(leaf) }, hash);
     }
 
     #[inline]
@@ -233,17 +236,17 @@ impl Large {
             log.record_insert(item);
         }
         totals.hash = totals.hash.wrapping_add(hash);
-        totals.size += item.size();
+        totals.name_and_value_bytes += item.size();
         if *kind == Kind::SortedSet {
             secondary_index.put(item_by_score(item), &mut |_| {});
         } else if deadlines::has_deadline(*kind, item.order) {
             meter::charge(CHANGE_CPU_COST);
             totals.expiring_fields += 1;
             if secondary_index.len() > 0 {
-                deadlines::add_to_index(secondary_index, item);
-            } else if totals.expiring_fields > LINEAR_SCAN_MAX {
+                deadlines::add_to_deadline_index(secondary_index, item);
+            } else if totals.expiring_fields > UNINDEXED_DEADLINES_MAX {
                 let timed = items.items(items.len() - totals.expiring_fields..items.len());
-                timed.for_each(|item| deadlines::add_to_index(secondary_index, item));
+                timed.for_each(|item| deadlines::add_to_deadline_index(secondary_index, item));
             }
         }
     }
@@ -276,7 +279,7 @@ impl Large {
             let is_by_score = self.kind == Kind::SortedSet;
             kept.put(if is_by_score { item_by_name(self.kind, item.into()) } else { item });
         }
-        kept.lazy_free = self.lazy_free.clone();
+        kept.lazy_free_handle = self.lazy_free_handle.clone();
         let mut old = std::mem::replace(self, kept);
         if let Some(mut log) = old.take_undo_log() {
             let old_cost = old.memory_cost();
@@ -285,17 +288,17 @@ impl Large {
         }
     }
 
-    /// Removes a range of ranks in bulk, hashing only the smaller of the removed and the remaining items. The
-    /// collection must have no index and must not become empty.
+    /// Removes the items at positions `ranks`. The content hash is updated from the removed or the remaining items,
+    /// whichever are fewer. The collection must have no secondary index, and must not become empty.
     pub(super) fn bulk_remove(&mut self, ranks: Range<usize>) {
         let old = self.clone();
         let sum = |ranks| {
             old.items.items(ranks).fold((0_u64, 0), |(hash, size), item| {
-                meter::charge_bytes(HASH_CPU_COST, item.size());
+                meter::charge_bytes(ITEM_HASHING_CPU_COST, item.size());
                 (hash.wrapping_add(item_hash(item)), size + item.size())
             })
         };
-        (self.totals.hash, self.totals.size) = if ranks.len() <= self.len() / 2 {
+        (self.totals.hash, self.totals.name_and_value_bytes) = if ranks.len() <= self.len() / 2 {
             let (hash, size) = sum(ranks.clone());
             (old.totals.hash.wrapping_sub(hash), old.size() - size)
         } else {
@@ -313,12 +316,13 @@ impl Large {
     /// Removes the elements in `ranks`, which must exist. The CPU charge and the undo log are the same as for removing
     /// them one by one, last first.
     pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
-        // Bulk removal does not merge sparse leaves, so it suits only the front of a stream, after the header.
+        // Removing a whole range at once can leave nearly empty tree leaves behind. So do it only when trimming a
+        // stream's oldest entries, which start at rank 1, after the header.
         let is_cut = self.kind == Kind::Stream
             && ranks.start == 1
             && BULK_REMOVE_LEN_RANGE.contains(&ranks.len())
             && self.items.items(ranks.clone()).map(|it| it.size()).sum::<usize>()
-                <= meter::YIELD_CHUNK_BYTES;
+                <= meter::BYTES_BETWEEN_YIELD_CHECKS;
         if !is_cut {
             return ranks.rev().for_each(|rank| self.remove_at(rank));
         }
@@ -334,7 +338,7 @@ impl Large {
 
     pub(super) fn remove_at(&mut self, mut rank: usize) {
         if self.kind == Kind::SortedSet {
-            rank = self.items.rank(tree_key(self.kind, self.secondary_index.at(rank).name));
+            rank = self.items.rank(tree_key(self.kind, self.secondary_index.item_at(rank).name));
         }
         self.remove_item(rank);
     }
@@ -343,7 +347,7 @@ impl Large {
         self.remove_and_update_totals(|items, removed| items.remove(rank, removed));
     }
 
-    /// Runs `remove`, and updates the totals, the index and the undo log for the item that it reports.
+    /// Removes an item through the `remove` closure, then updates the size, hash, secondary index and undo log.
     fn remove_and_update_totals(
         &mut self,
         remove: impl FnOnce(&mut Tree, &mut dyn FnMut(Item<'_>)),
@@ -382,12 +386,12 @@ impl Large {
         }
     }
 
-    /// Returns the first sort key and the spacing for renumbering the list elements in `window` plus a new one, if they
-    /// fit. Larger windows require wider gaps, which keeps the amortised cost logarithmic.
+    /// Finds evenly spaced sort keys for the list elements in `window` plus one to insert. Returns the first key and
+    /// the gap, or `None` if too crowded. Larger windows need wider gaps, which keeps inserts amortised O(log n).
     fn respace_sort_keys(&self, window: &Range<usize>) -> Option<(u64, u64)> {
         let count = window.len() as u64 + 1;
-        let below = window.start.checked_sub(1).map(|rank| self.items.at(rank).order);
-        let above = (window.end < self.len()).then(|| self.items.at(window.end).order);
+        let below = window.start.checked_sub(1).map(|rank| self.items.item_at(rank).order);
+        let above = (window.end < self.len()).then(|| self.items.item_at(window.end).order);
         let first = match (below, above) {
             (None, None) => FIRST_LIST_SORT_KEY,
             (None, Some(above)) => above.checked_sub(count * LIST_SORT_KEY_GAP)?,
@@ -403,13 +407,13 @@ impl Large {
     }
 }
 
-impl LargeRef<'_> {
+impl LargeCollectionRef<'_> {
     #[inline]
-    pub(super) fn to_mut(&mut self) -> &mut Large {
+    pub(super) fn to_mut(&mut self) -> &mut LargeCollection {
         match self {
-            Self::InPlace(large) => large,
+            Self::BorrowedMut(large) => large,
             Self::Owned(large) => large,
-            Self::Shared(_) => {
+            Self::ReadOnly(_) => {
                 *self = self.clone();
                 self.to_mut()
             }
@@ -417,42 +421,42 @@ impl LargeRef<'_> {
     }
 }
 
-impl Clone for LargeRef<'_> {
+impl Clone for LargeCollectionRef<'_> {
     fn clone(&self) -> Self {
-        Self::Owned(Box::new(Large::clone(self)))
+        Self::Owned(Box::new(LargeCollection::clone(self)))
     }
 }
 
-impl Deref for LargeRef<'_> {
-    type Target = Large;
+impl Deref for LargeCollectionRef<'_> {
+    type Target = LargeCollection;
 
     #[inline]
-    fn deref(&self) -> &Large {
+    fn deref(&self) -> &LargeCollection {
         match self {
-            Self::Shared(large) => large,
-            Self::InPlace(large) => large,
+            Self::ReadOnly(large) => large,
+            Self::BorrowedMut(large) => large,
             Self::Owned(large) => large,
         }
     }
 }
 
-impl Drop for Large {
+impl Drop for LargeCollection {
     fn drop(&mut self) {
-        self.lazy_free.discard(&mut self.items);
-        self.lazy_free.discard(&mut self.secondary_index);
+        self.lazy_free_handle.discard(&mut self.items);
+        self.lazy_free_handle.discard(&mut self.secondary_index);
     }
 }
 
 fn update_after_removal(kind: Kind, item: Item<'_>, totals: &mut ElementTotals, index: &mut Tree) {
     totals.hash = totals.hash.wrapping_sub(item_hash(item));
-    totals.size -= item.size();
+    totals.name_and_value_bytes -= item.size();
     if kind == Kind::SortedSet {
         index.remove_key(item_by_score(item).key(), &mut |_| {});
     } else if deadlines::has_deadline(kind, item.order) {
         meter::charge(CHANGE_CPU_COST);
         totals.expiring_fields -= 1;
         if index.len() > 0 {
-            deadlines::remove_from_index(index, item);
+            deadlines::remove_from_deadline_index(index, item);
         }
     }
 }
@@ -476,7 +480,7 @@ fn item_by_score(item: Item<'_>) -> Item<'_> {
 
 pub(super) fn item_hash(item: Item<'_>) -> u64 {
     if item.needs_chunking() {
-        return item.chunked_hash();
+        return item.sum_of_chunk_hashes();
     }
     content_hash::of_bytes(content_hash::of_bytes(item.order, item.name), item.value)
 }

@@ -26,10 +26,10 @@ mod value;
 
 pub use self::deadline_order::HashField;
 pub use self::element::{Element, Kind};
-pub(crate) use self::large::{Large, LargeRef, UndoLog};
-pub use self::parts::{DiffCursor, ValueFormat};
+pub(crate) use self::large::{LargeCollection, LargeCollectionRef, UndoLog};
 pub(crate) use self::parts::{PART_BYTES_MAX, encode_string_part, hash_of_string, keyed_hash};
-pub(crate) use self::rdb_parts::{PartSource, write_parts};
+pub use self::parts::{ValueDiffCursor, ValueFormat};
+pub(crate) use self::rdb_parts::{ForEachValuePartFn, write_parts};
 pub use self::stream::{
     Consumer, ConsumerId, Delivery, EntryFields, EntryFinder, LagCounters, PendingUpdate,
     StreamEntry, StreamGroup, StreamHeader,

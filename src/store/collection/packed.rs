@@ -28,8 +28,9 @@ impl<'a> Iterator for PackedIter<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Element<'a>> {
-        let name = if self.kind == Kind::List { &[] } else { take_string(&mut self.rest)? };
-        let value = if self.kind == Kind::Set { &[] } else { take_string(&mut self.rest)? };
+        let Self { kind, rest } = self;
+        let name = if *kind == Kind::List { &[] } else { take_string(rest)? };
+        let value = if *kind == Kind::Set { &[] } else { take_string(rest)? };
         Some(Element { name, value })
     }
 }
@@ -45,7 +46,7 @@ pub(super) fn elements(kind: Kind, bytes: &[u8]) -> PackedIter<'_> {
 }
 
 /// Replaces the elements in a range of positions.
-pub(super) fn splice(
+pub(super) fn replace_elements(
     kind: Kind,
     bytes: &mut Cow<'_, [u8]>,
     ranks: Range<usize>,
@@ -85,10 +86,10 @@ pub(super) fn can_add(kind: Kind, bytes: &[u8], new: Element<'_>) -> bool {
 }
 
 /// Returns a new element's position in a sorted set or integer set, which stay sorted. `None` means append.
-pub(super) fn insertion_rank(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
+pub(super) fn sorted_insert_rank(kind: Kind, bytes: &[u8], new: Element<'_>) -> Option<usize> {
     let mut all = elements(kind, bytes);
     match kind {
-        Kind::SortedSet => all.position(|it| it.score_key() > new.score_key()),
+        Kind::SortedSet => all.position(|it| it.sort_key_by_score() > new.sort_key_by_score()),
         Kind::Set if is_integer(new) && has_only_integers(bytes) => {
             let number = decimal::read(new.name);
             all.position(|it| decimal::read(it.name) > number)

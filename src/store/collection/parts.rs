@@ -6,9 +6,10 @@
 use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::StreamId;
 
+use self::ItemChange::{LongItemChunk, Put, Remove};
 use super::deadlines::{self, TTL_BIT, has_deadline};
 use super::element::{Element, Kind};
-use super::large::{Large, item_by_name, item_hash};
+use super::large::{LargeCollection, item_by_name, item_hash};
 use super::packed::{self, PackedIter};
 use super::validation::is_valid_packed;
 use super::{score, stream};
@@ -23,10 +24,10 @@ const PUT_CHUNK_TAG: u8 = 3;
 const REMOVE_CHUNK_TAG: u8 = 4;
 const PUT_TTL_FIELD_TAG: u8 = 5;
 const REMOVE_TTL_FIELD_TAG: u8 = 6;
-const PUT_PACKED_TAG: u8 = 7;
-const REMOVE_PACKED_TAG: u8 = 8;
+const PUT_PACKED_ENTRY_TAG: u8 = 7;
+const REMOVE_PACKED_ENTRY_TAG: u8 = 8;
 
-/// Limits for one segment of a serialized collection: its size, and the pairs of old and new tree leaves compared.
+/// A large collection is encoded in parts. A part ends at about this size, or after diffing this many tree leaves.
 const PART_TARGET_BYTES: usize = 512 << 10;
 const LEAVES_PER_PART_MAX: usize = 4_096;
 
@@ -40,33 +41,33 @@ pub enum ValueFormat {
     String,
     /// A small collection, encoded whole instead of in several parts.
     Packed(Kind),
-    /// The first segment of a large collection's encoding, which is applied to an empty collection.
+    /// The first chunk of a large collection that is encoded in several chunks. Decoding it starts a new collection.
     FirstPart(Kind),
     /// A later segment of a large collection's encoding, which is applied to the key's current value.
     NextPart(Kind),
-    /// The first blocks of a long string, which are applied to an empty string.
+    /// The first part of a long string that is sent in parts. The receiver starts from an empty string.
     FirstStringPart,
     /// Further blocks of a long string, which are applied to the key's current value.
     NextStringPart,
 }
 
-/// The positions reached in comparing the old and new versions of a value. For a string, `new_rank` counts blocks.
+/// The positions reached in comparing the old and new versions of a value. For a string, `rank_in_new` counts blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiffCursor {
-    old_rank: usize,
-    new_rank: usize,
-    /// The source and next chunk number of a partly encoded element above 1 MiB, which must be finished first.
+pub struct ValueDiffCursor {
+    rank_in_old: usize,
+    rank_in_new: usize,
+    /// An element above 1 MiB is encoded in chunks. If one is unfinished: where it is read from, and its next chunk.
     pending_chunks: Option<(ChunkSource, usize)>,
 }
 
-/// Where the element above 1 MiB that is being serialized in chunks comes from.
+/// Which version of a collection holds the large element (over 1 MiB) that is being serialized in chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChunkSource {
-    /// The chunks are those of a large element being added: the one last compared in the collection's new version.
+    /// The element is being added, so its chunks are read from the newer of the two collections being compared.
     NewVersion,
-    /// The chunks are those of a large element being removed: the one last compared in the collection's old version.
+    /// The chunks encode the removal of a large element: the one that the diff last visited in the old collection.
     OldVersion,
-    /// The chunks are those of a large element that the new version has only partly received. It is encoded last.
+    /// The chunks belong to a large element that is itself still being received. It is encoded after all others.
     PartialItem,
 }
 
@@ -74,7 +75,7 @@ enum ChunkSource {
 enum ItemChange<'a> {
     Put(Item<'a>),
     Remove(Item<'a>),
-    Chunk(Chunk<'a>),
+    LongItemChunk(Chunk<'a>),
 }
 
 impl ValueFormat {
@@ -99,35 +100,35 @@ impl ValueFormat {
     }
 
     /// Returns whether the value has a long string or chunked items, which need cluster version 4.
-    pub(crate) fn needs_version_4(self, value: &[u8]) -> bool {
+    pub(crate) fn needs_cluster_version_4(self, value: &[u8]) -> bool {
         match self {
             Self::String | Self::Packed(_) => false,
             Self::FirstPart(kind) | Self::NextPart(kind) => {
-                decode_changes(kind, value).any(|change| matches!(change, ItemChange::Chunk(_)))
+                decode_changes(kind, value).any(|change| matches!(change, LongItemChunk(_)))
             }
             Self::FirstStringPart | Self::NextStringPart => true,
         }
     }
 
     /// Returns whether the value has consumer groups, a stream's removed-entry count, or hash field deadlines.
-    pub(crate) fn needs_version_5(self, value: &[u8]) -> bool {
+    pub(crate) fn needs_cluster_version_5(self, value: &[u8]) -> bool {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return false };
         match kind {
             Kind::Hash => has_deadlines(value),
             Kind::Stream => decode_changes(kind, value).any(
-                |it| matches!(it, ItemChange::Put(item) if stream::needs_consumer_groups(item.into())),
+                |it| matches!(it, Put(item) if stream::uses_consumer_group_format(item.into())),
             ),
             _ => false,
         }
     }
 
     /// Returns whether the value has packed stream entries, or other stream records new in cluster version 6.
-    pub(crate) fn needs_version_6(self, value: &[u8]) -> bool {
+    pub(crate) fn needs_cluster_version_6(self, value: &[u8]) -> bool {
         matches!(self, Self::FirstPart(Kind::Stream) | Self::NextPart(Kind::Stream))
             && decode_changes(Kind::Stream, value).any(|change| match change {
-                ItemChange::Put(item) => stream::needs_version_6(item.into()),
-                ItemChange::Remove(item) => stream::is_packed(item.name),
-                ItemChange::Chunk(chunk) => chunk.header.name_value_lens[0] < size_of::<StreamId>(),
+                Put(item) => stream::needs_cluster_version_6(item.into()),
+                Remove(item) => stream::is_packed(item.name),
+                LongItemChunk(chunk) => chunk.header.name_value_lens[0] < size_of::<StreamId>(),
             })
     }
 
@@ -147,7 +148,7 @@ impl ValueFormat {
             _ => Self::NextPart(kind),
         };
         while !value.is_empty() {
-            take_change(kind, &mut value)?;
+            decode_item_change(kind, &mut value)?;
         }
         Some(format)
     }
@@ -171,9 +172,9 @@ impl ValueFormat {
         let (Self::FirstPart(kind) | Self::NextPart(kind)) = self else { return true };
         !value.is_empty()
             && decode_changes(kind, value).all(|change| match change {
-                ItemChange::Put(_) => true,
-                ItemChange::Remove(_) => false,
-                ItemChange::Chunk(chunk) => chunk.header.is_put,
+                Put(_) => true,
+                Remove(_) => false,
+                LongItemChunk(chunk) => chunk.header.is_put,
             })
     }
 }
@@ -195,25 +196,26 @@ pub(crate) fn hash_of_string(key: u64, hash: u64) -> u64 {
 pub(crate) fn encode_string_part(
     string: &LongString,
     earlier: Option<&LongString>,
-    at: DiffCursor,
+    at: ValueDiffCursor,
     about_bytes: usize,
-) -> (ValueFormat, Vec<u8>, Option<DiffCursor>) {
-    // Resend a string that has shrunk from scratch, so that the receiver frees the old blocks incrementally.
+) -> (ValueFormat, Vec<u8>, Option<ValueDiffCursor>) {
+    // If the string got shorter, send it whole, not as a diff, so the receiver frees the old one gradually.
     let earlier = earlier.filter(|it| it.len() <= string.len());
-    let is_first = earlier.is_none() && at == DiffCursor::default();
-    let (part, next) = string.encode_part(earlier, at.new_rank, about_bytes.min(PART_TARGET_BYTES));
+    let is_first = earlier.is_none() && at == ValueDiffCursor::default();
+    let (part, next) =
+        string.encode_next_part(earlier, at.rank_in_new, about_bytes.min(PART_TARGET_BYTES));
     let format = if is_first { ValueFormat::FirstStringPart } else { ValueFormat::NextStringPart };
-    (format, part, next.map(|new_rank| DiffCursor { new_rank, ..at }))
+    (format, part, next.map(|rank_in_new| ValueDiffCursor { rank_in_new, ..at }))
 }
 
-impl Large {
+impl LargeCollection {
     /// Applies one serialized batch of element changes, which [`ValueFormat::validate`] must have accepted.
     pub(crate) fn apply_part(&mut self, part: &[u8]) {
         for change in decode_changes(self.kind, part) {
             match change {
-                ItemChange::Put(item) => self.put(item),
-                ItemChange::Remove(item) => _ = self.remove(item.key()),
-                ItemChange::Chunk(chunk) => self.apply_chunk(chunk),
+                Put(item) => self.put(item),
+                Remove(item) => _ = self.remove(item.key()),
+                LongItemChunk(chunk) => self.apply_chunk(chunk),
             }
         }
     }
@@ -224,7 +226,7 @@ impl Large {
         };
         let ItemHeader { is_put, sort_key, name_value_lens } = header;
         let (name, value) = bytes.split_at(name_value_lens[0]);
-        let item = to_item(self.kind, sort_key, Element { name, value });
+        let item = to_tree_item(self.kind, sort_key, Element { name, value });
         if !is_put {
             self.remove(item.key());
         } else if item.order == sort_key && is_valid_item(self.kind, item) {
@@ -234,16 +236,16 @@ impl Large {
 
     /// Encodes the next batch of changes since the version `earlier` (`None`: an empty collection). Also returns the
     /// position to resume from, unless this batch is the last.
-    pub(crate) fn encode_part(
+    pub(crate) fn encode_next_part(
         &self,
         earlier: Option<&Self>,
-        mut at: DiffCursor,
+        mut at: ValueDiffCursor,
         about_bytes: usize,
-    ) -> (ValueFormat, Vec<u8>, Option<DiffCursor>) {
+    ) -> (ValueFormat, Vec<u8>, Option<ValueDiffCursor>) {
         // Sending the collection from scratch is shorter than removing most of its elements.
         let earlier = earlier.filter(|it| it.kind == self.kind && it.len() / 2 <= self.len());
         let earlier = earlier.filter(|it| it.partial_item.is_none() && self.partial_item.is_none());
-        let is_first = earlier.is_none() && at == DiffCursor::default();
+        let is_first = earlier.is_none() && at == ValueDiffCursor::default();
         let format = if is_first {
             ValueFormat::FirstPart(self.kind)
         } else {
@@ -251,8 +253,8 @@ impl Large {
         };
         let nothing = Self::new(self.kind);
         let earlier = earlier.unwrap_or(&nothing);
-        let end =
-            DiffCursor { old_rank: earlier.len(), new_rank: self.len(), pending_chunks: None };
+        let (rank_in_old, rank_in_new) = (earlier.len(), self.len());
+        let end = ValueDiffCursor { rank_in_old, rank_in_new, pending_chunks: None };
         let (mut part, size) = (Vec::new(), about_bytes.clamp(1, PART_TARGET_BYTES));
         for _ in 0..LEAVES_PER_PART_MAX {
             if let Some((source, number)) = at.pending_chunks {
@@ -265,15 +267,18 @@ impl Large {
             if at == end || part.len() >= size {
                 break;
             }
-            match earlier.items.shared_len(at.old_rank, &self.items, at.new_rank) {
-                0 => self.compare_leaves(earlier, &mut at, size, &mut part),
-                count => (at.old_rank, at.new_rank) = (at.old_rank + count, at.new_rank + count),
+            match earlier.items.shared_len(at.rank_in_old, &self.items, at.rank_in_new) {
+                0 => self.append_leaf_diff(earlier, &mut at, size, &mut part),
+                count => {
+                    at.rank_in_old += count;
+                    at.rank_in_new += count;
+                }
             }
         }
         if at == end && self.partial_item.is_some() {
             at.pending_chunks = Some((ChunkSource::PartialItem, 0));
             if part.is_empty() {
-                let (_, part, next) = self.encode_part(None, at, about_bytes);
+                let (_, part, next) = self.encode_next_part(None, at, about_bytes);
                 return (format, part, next);
             }
         }
@@ -284,16 +289,16 @@ impl Large {
     fn write_chunks(
         &self,
         earlier: &Self,
-        at: DiffCursor,
+        at: ValueDiffCursor,
         source: ChunkSource,
         first: usize,
         size: usize,
         part: &mut Vec<u8>,
     ) -> Option<usize> {
         let chunks = (first..).map_while(|number| match source {
-            ChunkSource::NewVersion => self.items.at(at.new_rank - 1).chunk(true, number),
+            ChunkSource::NewVersion => self.items.item_at(at.rank_in_new - 1).chunk(true, number),
             ChunkSource::OldVersion => {
-                without_value(earlier.items.at(at.old_rank - 1)).chunk(false, number)
+                item_without_value(earlier.items.item_at(at.rank_in_old - 1)).chunk(false, number)
             }
             ChunkSource::PartialItem => self.partial_item.as_ref()?.chunk(number),
         });
@@ -309,31 +314,37 @@ impl Large {
 
     /// Appends the changes since `earlier` to `part`. Stops at the end of a tree leaf, at an element that must be split
     /// into chunks, or when `part` has `size` bytes.
-    fn compare_leaves(&self, earlier: &Self, at: &mut DiffCursor, size: usize, part: &mut Vec<u8>) {
-        let mut old_items = earlier.items.rest_of_leaf(at.old_rank).peekable();
-        let mut new_items = self.items.rest_of_leaf(at.new_rank).peekable();
+    fn append_leaf_diff(
+        &self,
+        earlier: &Self,
+        at: &mut ValueDiffCursor,
+        size: usize,
+        part: &mut Vec<u8>,
+    ) {
+        let mut old_items = earlier.items.rest_of_leaf(at.rank_in_old).peekable();
+        let mut new_items = self.items.rest_of_leaf(at.rank_in_new).peekable();
         while part.len() < size && at.pending_chunks.is_none() {
             let key = match (old_items.peek(), new_items.peek()) {
                 (Some(old), Some(new)) => old.key().min(new.key()),
-                (Some(old), None) if at.new_rank == self.len() => old.key(),
-                (None, Some(new)) if at.old_rank == earlier.len() => new.key(),
+                (Some(old), None) if at.rank_in_new == self.len() => old.key(),
+                (None, Some(new)) if at.rank_in_old == earlier.len() => new.key(),
                 _ => return,
             };
             let [old, new] =
                 [&mut old_items, &mut new_items].map(|it| it.next_if(|it| it.key() == key));
-            at.old_rank += usize::from(old.is_some());
-            at.new_rank += usize::from(new.is_some());
+            at.rank_in_old += usize::from(old.is_some());
+            at.rank_in_new += usize::from(new.is_some());
             match (old, new) {
                 _ if old == new => {}
                 (_, Some(item)) if item.needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::NewVersion, 0));
                 }
-                (_, Some(item)) => push_change(self.kind, PUT_ITEM_TAG, item, part),
-                (Some(item), None) if without_value(item).needs_chunking() => {
+                (_, Some(item)) => encode_item_change(self.kind, PUT_ITEM_TAG, item, part),
+                (Some(item), None) if item_without_value(item).needs_chunking() => {
                     at.pending_chunks = Some((ChunkSource::OldVersion, 0));
                 }
                 (Some(item), None) if !is_planted(PlantedBug::RoundMissesElements) => {
-                    push_change(self.kind, REMOVE_ITEM_TAG, without_value(item), part);
+                    encode_item_change(self.kind, REMOVE_ITEM_TAG, item_without_value(item), part);
                 }
                 _ => {}
             }
@@ -353,12 +364,12 @@ fn assemble_item(
 }
 
 /// A streaming decoder for a large collection. It buffers at most one chunked element instead of the whole collection.
-pub(super) struct PartReader {
+pub(super) struct CollectionPartDecoder {
     kind: Kind,
     partial_item: Option<Box<PartialItem>>,
 }
 
-impl PartReader {
+impl CollectionPartDecoder {
     pub(super) const fn new(kind: Kind) -> Self {
         Self { kind, partial_item: None }
     }
@@ -372,18 +383,15 @@ impl PartReader {
         let mut batch = Vec::new();
         for change in decode_changes(self.kind, part) {
             let whole = match change {
-                ItemChange::Put(item) => {
+                Put(item) => {
                     batch.push(item);
                     None
                 }
-                ItemChange::Remove(_) => None,
-                ItemChange::Chunk(chunk) => assemble_item(&mut self.partial_item, chunk),
+                Remove(_) => None,
+                LongItemChunk(chunk) => assemble_item(&mut self.partial_item, chunk),
             };
-            let Some((ItemHeader { is_put: true, sort_key: order, name_value_lens }, bytes, _)) =
-                whole
-            else {
-                continue;
-            };
+            let Some((header, bytes, _)) = whole.filter(|it| it.0.is_put) else { continue };
+            let ItemHeader { sort_key: order, name_value_lens, .. } = header;
             let (name, value) = bytes.split_at(name_value_lens[0]);
             let item = Item { order, name, value };
             if is_valid_item(self.kind, item) {
@@ -403,8 +411,8 @@ fn has_deadlines(mut part: &[u8]) -> bool {
             part = if iter.next().is_some() { iter.rest } else { &[] };
             continue;
         }
-        match take_change(Kind::Hash, &mut part) {
-            Some(ItemChange::Chunk(chunk)) if !has_deadline(Kind::Hash, chunk.header.sort_key) => {}
+        match decode_item_change(Kind::Hash, &mut part) {
+            Some(LongItemChunk(chunk)) if !has_deadline(Kind::Hash, chunk.header.sort_key) => {}
             change => return change.is_some(),
         }
     }
@@ -413,22 +421,22 @@ fn has_deadlines(mut part: &[u8]) -> bool {
 
 fn sum_of_hashes(kind: Kind, part: &[u8]) -> u64 {
     let hashes = decode_changes(kind, part).map(|change| match change {
-        ItemChange::Put(item) | ItemChange::Remove(item) => item_hash(item),
-        ItemChange::Chunk(chunk) => chunk.hash(),
+        Put(item) | Remove(item) => item_hash(item),
+        LongItemChunk(chunk) => chunk.hash(),
     });
     hashes.fold(0, u64::wrapping_add)
 }
 
 /// Returns the item without its value, which is enough to encode its removal.
-const fn without_value(item: Item<'_>) -> Item<'_> {
+const fn item_without_value(item: Item<'_>) -> Item<'_> {
     Item { value: &[], ..item }
 }
 
-fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
+fn encode_item_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
     let is_packed = kind == Kind::Stream && stream::is_packed(item.name);
     out.push(match change {
-        PUT_ITEM_TAG if is_packed => PUT_PACKED_TAG,
-        _ if is_packed => REMOVE_PACKED_TAG,
+        PUT_ITEM_TAG if is_packed => PUT_PACKED_ENTRY_TAG,
+        _ if is_packed => REMOVE_PACKED_ENTRY_TAG,
         _ if !has_deadline(kind, item.order) => change,
         PUT_ITEM_TAG => PUT_TTL_FIELD_TAG,
         _ => REMOVE_TTL_FIELD_TAG,
@@ -440,44 +448,47 @@ fn push_change(kind: Kind, change: u8, item: Item<'_>, out: &mut Vec<u8>) {
 }
 
 fn decode_changes(kind: Kind, mut part: &[u8]) -> impl Iterator<Item = ItemChange<'_>> {
-    std::iter::from_fn(move || take_change(kind, &mut part))
+    std::iter::from_fn(move || decode_item_change(kind, &mut part))
 }
 
-fn take_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<ItemChange<'a>> {
+fn decode_item_change<'a>(kind: Kind, part: &mut &'a [u8]) -> Option<ItemChange<'a>> {
     let (&change, rest) = part.split_first()?;
     let mut reader = Reader(rest);
     if matches!(change, PUT_CHUNK_TAG | REMOVE_CHUNK_TAG) {
         let trailing = if kind == Kind::Hash { deadlines::DEADLINE_BYTES } else { 0 };
         let chunk = Chunk::read(change == PUT_CHUNK_TAG, trailing, &mut reader)?;
         *part = reader.0;
-        return Some(ItemChange::Chunk(chunk));
+        return Some(LongItemChunk(chunk));
     }
-    let is_packed = matches!(change, PUT_PACKED_TAG | REMOVE_PACKED_TAG);
+    let is_packed = matches!(change, PUT_PACKED_ENTRY_TAG | REMOVE_PACKED_ENTRY_TAG);
     let (change, label) = match (change, kind) {
-        (PUT_PACKED_TAG, Kind::Stream) => (PUT_ITEM_TAG, reader.u64().ok()?),
-        (REMOVE_PACKED_TAG, Kind::Stream) => (REMOVE_ITEM_TAG, reader.u64().ok()?),
+        (PUT_PACKED_ENTRY_TAG, Kind::Stream) => (PUT_ITEM_TAG, reader.u64().ok()?),
+        (REMOVE_PACKED_ENTRY_TAG, Kind::Stream) => (REMOVE_ITEM_TAG, reader.u64().ok()?),
         (PUT_TTL_FIELD_TAG, Kind::Hash) => (PUT_ITEM_TAG, TTL_BIT),
         (REMOVE_TTL_FIELD_TAG, Kind::Hash) => (REMOVE_ITEM_TAG, TTL_BIT),
         (_, Kind::List) => (change, reader.u64().ok()?),
         _ => (change, 0),
     };
     let mut iter = PackedIter { kind, rest: reader.0 };
-    let item = Some(to_item(kind, label, iter.next()?)).filter(|item| !item.needs_chunking())?;
+    let item =
+        Some(to_tree_item(kind, label, iter.next()?)).filter(|item| !item.needs_chunking())?;
     *part = iter.rest;
     match change {
         _ if kind == Kind::Stream && is_packed != stream::is_packed(item.name) => None,
-        PUT_ITEM_TAG if is_valid_item(kind, item) => Some(ItemChange::Put(item)),
+        PUT_ITEM_TAG if is_valid_item(kind, item) => Some(Put(item)),
         REMOVE_ITEM_TAG
             if matches!(kind, Kind::Stream | Kind::Hash) || is_valid_item(kind, item) =>
         {
-            Some(ItemChange::Remove(item))
+            Some(Remove(item))
         }
         _ => None,
     }
 }
 
-/// Builds a tree item. `label` is the sort key of a list element or packed stream entry, or a hash field's deadline bit.
-fn to_item(kind: Kind, label: u64, element @ Element { name, value }: Element<'_>) -> Item<'_> {
+/// Converts a decoded element to a B-tree item. `label` is the number stored with it: the sort key of a list element or
+/// packed stream entry, or for a hash field the bit that says whether it expires.
+fn to_tree_item(kind: Kind, label: u64, element: Element<'_>) -> Item<'_> {
+    let Element { name, value } = element;
     let order = match kind {
         Kind::List => label,
         Kind::Stream if stream::is_packed(name) => label,

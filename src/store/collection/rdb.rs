@@ -36,12 +36,12 @@ impl Collection<'_> {
         let mut out = rdb::Collection::new(self.kind.to_rdb());
         if let Some(fields) = self.fields() {
             for (field, deadline) in fields {
-                out.push_expiring(field.name, field.value, deadline);
+                out.push_field_with_expiry(field.name, field.value, deadline);
             }
             return out;
         }
         if self.kind == Kind::Stream {
-            out.push(&StreamId::ZERO.to_bytes(), &self.header().last_id.to_bytes());
+            out.push(&StreamId::ZERO.to_bytes(), &self.stream_header().last_id.to_bytes());
             for entry in self.entries_in(self.entry_ranks(), false) {
                 out.push(&entry.id.to_bytes(), &entry.fields.to_unpacked());
             }
@@ -78,7 +78,7 @@ impl Collection<'_> {
                 Kind::SortedSet => own.set_score(name, rdb::Collection::score(value)),
                 Kind::Stream if own.is_empty() => {
                     let last_id = StreamId::from_bytes(value);
-                    own.set_header(StreamHeader { last_id, ..StreamHeader::default() });
+                    own.set_stream_header(StreamHeader { last_id, ..StreamHeader::default() });
                 }
                 Kind::Hash => _ = own.put_with_deadline(name, value, deadline),
                 Kind::Stream => {

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use sunstar_rdb::{self as rdb, CollectionSummary, StreamState, Writer};
 
 use super::element::{Element, Kind};
-use super::parts::PartReader;
+use super::parts::CollectionPartDecoder;
 use super::value::Collection;
 use super::{deadlines, stream};
 use crate::tree::Item;
@@ -14,17 +14,17 @@ use crate::tree::Item;
 const BATCH_ENTRIES_MAX: usize = 4_096;
 
 /// A repeatable source that passes all encoded parts of one value to a callback, in order.
-pub(crate) type PartSource<'a> =
+pub(crate) type ForEachValuePartFn<'a> =
     &'a dyn Fn(&mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()>;
 
-/// Writes a collection, adding `ahead_ms` to field deadlines to get Unix times. Returns whether it is a stream with
-/// entries that [`rdb::Element::has_versioned_encoding`] flags.
+/// Writes a collection to an RDB file. `ahead_ms` converts field expiries to Unix time. Returns whether it is a stream
+/// whose encoding depends on the Redis version (see [`rdb::Element::differs_by_redis_version`]).
 pub(crate) fn write_parts(
     writer: &mut Writer<impl Write>,
     key: &[u8],
     expiry_ms: Option<i64>,
     kind: Kind,
-    parts: PartSource<'_>,
+    parts: ForEachValuePartFn<'_>,
     ahead_ms: i64,
 ) -> io::Result<bool> {
     if kind == Kind::Stream {
@@ -44,9 +44,8 @@ pub(crate) fn write_parts(
         }
         batch.try_for_each(|member| {
             let score = Element { name: member.name, value: member.value }.score();
-            open.write_elements(
-                [rdb::Element { value: &score.to_le_bytes(), ..member }].into_iter(),
-            )
+            let element = rdb::Element { value: &score.to_le_bytes(), ..member };
+            open.write_elements([element].into_iter())
         })
     })?;
     open.end(&state).map(|()| false)
@@ -56,9 +55,9 @@ fn write_stream(
     writer: &mut Writer<impl Write>,
     key: &[u8],
     expiry_ms: Option<i64>,
-    parts: PartSource<'_>,
+    parts: ForEachValuePartFn<'_>,
 ) -> io::Result<bool> {
-    // Load the small header and metadata records first, because the entries need their field names from them.
+    // Load the stream's small header and metadata first: they hold the field names needed to decode entries.
     let mut rest = Collection::new(Kind::Stream);
     read_items(Kind::Stream, parts, &mut |items| {
         let others = items.iter().filter(|it| !stream::is_entry(it.name));
@@ -68,10 +67,10 @@ fn write_stream(
     let (mut summary, mut is_disputed) = (CollectionSummary::new(rdb::Type::Stream), false);
     read_entries(&rest, parts, &mut |batch| {
         summary.add_elements(batch.iter().copied());
-        is_disputed |= batch.iter().any(rdb::Element::has_versioned_encoding);
+        is_disputed |= batch.iter().any(rdb::Element::differs_by_redis_version);
         Ok(())
     })?;
-    summary.set_last_id(rest.header().last_id);
+    summary.set_last_id(rest.stream_header().last_id);
     let state = rest.stream_state();
     let mut open = writer.begin_collection(key, &summary, &state, expiry_ms);
     read_entries(&rest, parts, &mut |batch| open.write_elements(batch.iter().copied()))?;
@@ -80,17 +79,17 @@ fn write_stream(
 
 fn read_items(
     kind: Kind,
-    parts: PartSource<'_>,
+    parts: ForEachValuePartFn<'_>,
     visit: &mut dyn FnMut(&[Item<'_>]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut reader = PartReader::new(kind);
+    let mut reader = CollectionPartDecoder::new(kind);
     parts(&mut |part| reader.read(part, &mut *visit))
 }
 
 /// Passes a stream's entries to `visit` in batches. `rest` holds the stream's header and metadata records.
 fn read_entries(
     rest: &Collection<'_>,
-    parts: PartSource<'_>,
+    parts: ForEachValuePartFn<'_>,
     visit: &mut dyn FnMut(&[rdb::Element<'_>]) -> io::Result<()>,
 ) -> io::Result<()> {
     read_items(Kind::Stream, parts, &mut |items| {
@@ -111,8 +110,10 @@ fn rdb_elements<'a>(
     ahead_ms: i64,
 ) -> impl Iterator<Item = rdb::Element<'a>> {
     items.iter().map(move |&item| {
-        let (Element { name, value }, deadline) =
-            if kind == Kind::Hash { deadlines::split_deadline(item) } else { (item.into(), 0) };
+        let (Element { name, value }, deadline) = match kind {
+            Kind::Hash => deadlines::split_deadline(item),
+            _ => (item.into(), 0),
+        };
         rdb::Element { name, value, deadline: rdb::shifted_expiry(deadline, ahead_ms) }
     })
 }

@@ -3,24 +3,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::element::Kind;
-use super::large::Large;
-use super::parts::{DiffCursor, ValueFormat};
+use super::large::LargeCollection;
+use super::parts::{ValueDiffCursor, ValueFormat};
 use super::value::Collection;
 use crate::tree::Item;
 
-fn to_large_collection(collection: &Collection<'_>) -> Large {
+fn to_large_collection(collection: &Collection<'_>) -> LargeCollection {
     collection.clone().convert_to_large().clone()
 }
 
 /// Updates `copy` with the diff from `earlier` to `source`, and advances `earlier`. Returns the diff's bytes.
-fn apply_diff(copy: &mut Large, earlier: &mut Large, source: &Collection<'_>) -> usize {
+fn apply_diff(
+    copy: &mut LargeCollection,
+    earlier: &mut LargeCollection,
+    source: &Collection<'_>,
+) -> usize {
     let later = to_large_collection(source);
-    let (mut next, mut bytes) = (Some(DiffCursor::default()), 0);
+    let (mut next, mut bytes) = (Some(ValueDiffCursor::default()), 0);
     while let Some(at) = next {
-        let (format, part, rest) = later.encode_part(Some(earlier), at, 700);
+        let (format, part, rest) = later.encode_next_part(Some(earlier), at, 700);
         assert_eq!(ValueFormat::validate(format.flags(), &part), Some(format));
         if format == ValueFormat::FirstPart(later.kind) {
-            *copy = Large::new(later.kind);
+            *copy = LargeCollection::new(later.kind);
         }
         copy.apply_part(&part);
         (next, bytes) = (rest, bytes + part.len());
@@ -36,7 +40,7 @@ fn a_list_holds_what_a_vector_would() {
     for seed in 0..3 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut list, mut model) = (Collection::new(Kind::List), Vec::<Vec<u8>>::new());
-        let (mut earlier, mut copy) = (Large::new(Kind::List), Large::new(Kind::List));
+        let [mut earlier, mut copy] = [Kind::List; 2].map(LargeCollection::new);
         for step in 0..12_000_usize {
             let (len, grows) = (model.len(), step % 6_000 < 4_500);
             // Repeated insertions at one rank exhaust the gaps between the list's sort keys.
@@ -68,7 +72,7 @@ fn a_sorted_set_holds_what_a_map_would() {
     for (seed, names) in [(1, 40), (2, 400), (3, 6_000)] {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut set, mut model) = (Collection::new(Kind::SortedSet), BTreeMap::new());
-        let (mut earlier, mut copy) = (Large::new(Kind::SortedSet), Large::new(Kind::SortedSet));
+        let [mut earlier, mut copy] = [Kind::SortedSet; 2].map(LargeCollection::new);
         for step in 0..16_000 {
             let (name, score) = (rng.u32(..names).to_string().into_bytes(), rng.i8(-3..4));
             assert_eq!(set.score(&name), model.get(&name).copied().map(f64::from), "seed {seed}");
@@ -96,7 +100,7 @@ fn a_large_element_is_not_copied_when_its_neighbours_change() {
     for seed in 0..4 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
-        let (mut earlier, mut copy) = (Large::new(Kind::Hash), Large::new(Kind::Hash));
+        let [mut earlier, mut copy] = [Kind::Hash; 2].map(LargeCollection::new);
         hash.put(b"large", &vec![7; 20_000]);
         let address = hash.get(b"large").unwrap().as_ptr();
         for step in 0..3_000 {
@@ -123,7 +127,7 @@ fn a_hash_with_deadlines_matches_a_map_of_unexpired_fields() {
     for seed in 0..4 {
         let (mut rng, mut now_ms) = (fastrand::Rng::with_seed(seed), 1);
         let (mut hash, mut model) = (Collection::new(Kind::Hash), BTreeMap::new());
-        let (mut earlier, mut copy) = (Large::new(Kind::Hash), Large::new(Kind::Hash));
+        let [mut earlier, mut copy] = [Kind::Hash; 2].map(LargeCollection::new);
         for step in 0..6_000 {
             let name = rng.u32(..if seed == 0 { 8 } else { 900 }).to_string().into_bytes();
             let deadline = if rng.u8(..4) == 0 { 0 } else { now_ms + rng.u64(1..9) };
@@ -175,18 +179,15 @@ fn check_fields(hash: &Collection<'_>, model: &BTreeMap<Vec<u8>, (Vec<u8>, u64)>
 
 #[test]
 fn chunks_that_are_malformed_or_out_of_place_give_no_element() {
-    let (mut list, format) = (Large::new(Kind::List), ValueFormat::NextPart(Kind::List));
+    let (mut list, format) = (LargeCollection::new(Kind::List), ValueFormat::NextPart(Kind::List));
     let chunk = |[name, value, number]: [u32; 3], bytes: usize| {
         let words = [name, value, number].map(u32::to_le_bytes);
         [&[3][..], &[9; 8], words.as_flattened(), &vec![7; bytes]].concat()
     };
     let size = (1 << 20) + 1;
-    for (words, bytes) in [
-        ([0, 1 << 20, 0], 1 << 16),
-        ([0, (512 << 20) + 1, 0], 1 << 16),
-        ([0, size, 17], 0),
-        ([0, size, 15], 1),
-    ] {
+    let bad_sizes = [([0, 1 << 20, 0], 1 << 16), ([0, (512 << 20) + 1, 0], 1 << 16)];
+    let bad_numbers = [([0, size, 17], 0), ([0, size, 15], 1)];
+    for (words, bytes) in [bad_sizes, bad_numbers].concat() {
         assert_eq!(ValueFormat::validate(format.flags(), &chunk(words, bytes)), None, "{words:?}");
     }
     let all = || (0..16).flat_map(|number| chunk([0, size, number], 1 << 16));
@@ -210,9 +211,9 @@ fn a_queue_shares_its_middle_with_an_earlier_version() {
 }
 
 #[test]
-fn a_list_is_relabelled_when_labels_run_out() {
+fn list_sort_keys_are_renumbered_when_they_run_out() {
     for (order, rank, expected) in [(5, 0, [b"new", b"old"]), (u64::MAX - 5, 1, [b"old", b"new"])] {
-        let mut list = Large::new(Kind::List);
+        let mut list = LargeCollection::new(Kind::List);
         list.put(Item { order, name: &[], value: b"old" });
         list.insert(rank, b"new");
         assert!(list.items.items(0..9).map(|it| it.value).eq(expected));

@@ -20,7 +20,7 @@ pub(super) fn is_valid_packed(kind: Kind, bytes: &[u8]) -> bool {
     let mut all: Vec<_> = iter.by_ref().take(element_count(bytes)).collect();
     let is_sorted = kind != Kind::SortedSet
         || all.iter().all(|it| score::is_valid(it.value))
-            && all.is_sorted_by_key(Element::score_key);
+            && all.is_sorted_by_key(Element::sort_key_by_score);
     if kind != Kind::List {
         all.sort_unstable_by_key(|it| it.name);
         all.dedup_by_key(|it| it.name);

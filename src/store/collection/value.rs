@@ -5,15 +5,15 @@ use std::ops::Range;
 
 use sunstar_meter as meter;
 
-use super::deadline_order::FieldIter;
+use super::deadline_order::UnexpiredFieldIter;
 use super::element::{Element, Kind};
-use super::large::{self, LOOKUP_CPU_COST, Large, LargeRef};
+use super::large::{self, LOOKUP_CPU_COST, LargeCollection, LargeCollectionRef};
 use super::{int_set, packed, score};
 use crate::allocation::MemoryCost;
 use crate::tree::{ItemIter, Key};
 
 /// The metered cost, in instructions, of advancing to the next element.
-const VISIT_CPU_COST: u64 = 4;
+const ELEMENT_READ_CPU_COST: u64 = 4;
 
 /// A hash, list, set, sorted set or stream. It borrows the stored value until it is modified.
 #[derive(Clone)]
@@ -22,20 +22,20 @@ pub struct Collection<'a> {
     pub(super) storage: Storage<'a>,
     /// Whether the collection was modified. A no-op command must not fail a transaction that watches the key.
     pub(super) is_changed: bool,
-    /// The time against which hash fields expire. Zero if no field had a deadline when the key was looked up.
+    /// The current time in ms, for hiding expired hash fields. Zero if no field had a TTL when the key was looked up.
     pub(super) now_ms: u64,
 }
 
 #[derive(Clone)]
 pub(crate) enum Storage<'a> {
     Packed(Cow<'a, [u8]>),
-    Large(LargeRef<'a>),
+    Large(LargeCollectionRef<'a>),
 }
 
 enum ElementIter<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
     Large(ItemIter<'a>),
-    ExpiringFields(FieldIter<'a>),
+    ExpiringFields(UnexpiredFieldIter<'a>),
 }
 
 /// Read operations.
@@ -74,7 +74,7 @@ impl<'a> Collection<'a> {
         let storage = match self.storage {
             Storage::Packed(bytes) => Storage::Packed(Cow::Owned(bytes.into_owned())),
             Storage::Large(large) => {
-                Storage::Large(LargeRef::Owned(Box::new(Large::clone(&large))))
+                Storage::Large(LargeCollectionRef::Owned(Box::new(LargeCollection::clone(&large))))
             }
         };
         Collection::with_storage(self.kind, storage).hide_expired_at(self.now_ms)
@@ -119,7 +119,7 @@ impl<'a> Collection<'a> {
     /// Returns the approximate memory use.
     pub fn memory_cost(&self) -> MemoryCost {
         match &self.storage {
-            Storage::Packed(bytes) => MemoryCost::same_as_legacy(bytes.len() as u64),
+            Storage::Packed(bytes) => MemoryCost::same_in_all_versions(bytes.len() as u64),
             Storage::Large(large) => large.memory_cost(),
         }
     }
@@ -153,7 +153,7 @@ impl<'a> Collection<'a> {
                 ElementIter::Packed(found.into_iter())
             }
             Storage::Large(hash) if hash.has_deadlines() => {
-                ElementIter::ExpiringFields(FieldIter::new(hash, self.now_ms, ranks))
+                ElementIter::ExpiringFields(UnexpiredFieldIter::new(hash, self.now_ms, ranks))
             }
             Storage::Large(large) => ElementIter::Large(large.rank_tree().items(ranks)),
         }
@@ -177,9 +177,10 @@ impl<'a> Collection<'a> {
                 packed::elements(self.kind, bytes).nth(rank).expect("it exists")
             }
             Storage::Large(hash) if hash.has_deadlines() => {
-                FieldIter::new(hash, self.now_ms, rank..rank + 1).next().expect("it exists").0
+                let mut fields = UnexpiredFieldIter::new(hash, self.now_ms, rank..rank + 1);
+                fields.next().expect("it exists").0
             }
-            Storage::Large(large) => large.rank_tree().at(rank).into(),
+            Storage::Large(large) => large.rank_tree().item_at(rank).into(),
         }
     }
 
@@ -228,9 +229,9 @@ impl<'a> Collection<'a> {
     pub(super) fn rank_of(&self, key: Key<'_>) -> usize {
         self.charge_lookup_cost(key.1);
         match &self.storage {
-            Storage::Packed(bytes) => {
-                packed::elements(self.kind, bytes).take_while(|it| it.score_key() < key).count()
-            }
+            Storage::Packed(bytes) => packed::elements(self.kind, bytes)
+                .take_while(|it| it.sort_key_by_score() < key)
+                .count(),
             Storage::Large(large) => large.rank_tree().rank(key),
         }
     }
@@ -263,7 +264,7 @@ impl<'a> Collection<'a> {
     #[inline]
     pub(super) fn charge_lookup_cost(&self, name: &[u8]) {
         let work = match &self.storage {
-            Storage::Packed(bytes) => VISIT_CPU_COST + packed::element_count(bytes) as u64,
+            Storage::Packed(bytes) => ELEMENT_READ_CPU_COST + packed::element_count(bytes) as u64,
             Storage::Large(_) => LOOKUP_CPU_COST,
         };
         meter::charge_bytes(work, name.len());
@@ -283,15 +284,15 @@ impl Collection<'_> {
             let old = packed::elements(kind, bytes).position(|it| it.name == name);
             if let Some(rank) = old {
                 if kind == Kind::Hash && value.len() <= packed::STRING_BYTES_MAX {
-                    packed::splice(kind, bytes, rank..rank + 1, Some(new));
+                    packed::replace_elements(kind, bytes, rank..rank + 1, Some(new));
                     return false;
                 }
-                packed::splice(kind, bytes, rank..rank + 1, None);
+                packed::replace_elements(kind, bytes, rank..rank + 1, None);
             }
             if packed::can_add(kind, bytes, new) {
-                let rank = packed::insertion_rank(kind, bytes, new)
+                let rank = packed::sorted_insert_rank(kind, bytes, new)
                     .unwrap_or(packed::element_count(bytes));
-                packed::splice(kind, bytes, rank..rank, Some(new));
+                packed::replace_elements(kind, bytes, rank..rank, Some(new));
                 return old.is_none();
             }
         }
@@ -317,7 +318,7 @@ impl Collection<'_> {
         }
         let existed = match &mut self.storage {
             Storage::Packed(bytes) => {
-                meter::charge(VISIT_CPU_COST + packed::element_count(bytes) as u64);
+                meter::charge(ELEMENT_READ_CPU_COST + packed::element_count(bytes) as u64);
                 let rank = packed::elements(self.kind, bytes).position(|it| it.name == name);
                 rank.inspect(|&rank| self.remove_range(rank..rank + 1)).is_some()
             }
@@ -333,7 +334,7 @@ impl Collection<'_> {
         self.is_changed = true;
         match &mut self.storage {
             Storage::Packed(bytes) if packed::can_add(Kind::List, bytes, new) => {
-                packed::splice(Kind::List, bytes, rank..rank, Some(new));
+                packed::replace_elements(Kind::List, bytes, rank..rank, Some(new));
             }
             _ => self.convert_to_large().insert(rank, value),
         }
@@ -345,7 +346,7 @@ impl Collection<'_> {
         self.is_changed |= !ranks.is_empty();
         match &mut self.storage {
             _ if ranks.is_empty() => {}
-            Storage::Packed(bytes) => packed::splice(self.kind, bytes, ranks, None),
+            Storage::Packed(bytes) => packed::replace_elements(self.kind, bytes, ranks, None),
             Storage::Large(large) if large.should_rebuild(&[0..ranks.start, ranks.end..len]) => {
                 large.to_mut().retain_ranges([0..ranks.start, ranks.end..len]);
             }
@@ -353,7 +354,7 @@ impl Collection<'_> {
         }
     }
 
-    /// Removes all elements outside `ranks`, at the cost of `remove_range`. Always counts as a change.
+    /// Keeps only the elements at positions `ranks`; as slow as `remove_range`. Always marks the collection changed.
     pub fn keep_range(&mut self, ranks: Range<usize>) {
         self.is_changed = true;
         match &mut self.storage {
@@ -367,16 +368,16 @@ impl Collection<'_> {
         }
     }
 
-    pub(super) fn convert_to_large(&mut self) -> &mut Large {
+    pub(super) fn convert_to_large(&mut self) -> &mut LargeCollection {
         if let Storage::Packed(bytes) = &self.storage {
-            let mut large = Large::new(self.kind);
+            let mut large = LargeCollection::new(self.kind);
             for element in packed::elements(self.kind, bytes) {
                 match self.kind {
                     Kind::List => large.insert(large.len(), element.value),
                     _ => large.put(large::item_by_name(self.kind, element)),
                 }
             }
-            self.storage = Storage::Large(LargeRef::Owned(Box::new(large)));
+            self.storage = Storage::Large(LargeCollectionRef::Owned(Box::new(large)));
         }
         let Storage::Large(large) = &mut self.storage else { unreachable!("converted above") };
         large.to_mut()
@@ -411,6 +412,6 @@ impl DoubleEndedIterator for ElementIter<'_> {
 
 #[inline]
 pub(super) fn charge_element_read(element: Element<'_>) -> Element<'_> {
-    meter::charge_bytes(VISIT_CPU_COST, element.name.len() + element.value.len());
+    meter::charge_bytes(ELEMENT_READ_CPU_COST, element.name.len() + element.value.len());
     element
 }

@@ -1,4 +1,4 @@
-//! Keyspace events and the messages of scripts, for the one replica that publishes them.
+//! Collects keyspace notifications and the Pub/Sub messages sent by scripts, on the one replica that publishes them.
 //!
 //! Recording them does not affect the replicated state.
 
@@ -58,7 +58,7 @@ pub struct KeyChange {
     pub is_removed: bool,
 }
 
-/// A bounded queue of keyspace events and pub/sub messages. Disabled until [`Self::set_classes`] turns it on.
+/// A bounded queue of keyspace events and pub/sub messages. Disabled until [`Self::set_class_mask`] turns it on.
 #[derive(Default)]
 pub struct EventRecorder {
     /// Whether published pub/sub messages are recorded.
@@ -87,7 +87,7 @@ impl EventRecorder {
     /// Enables recording of messages and of the event classes in the mask, whose bits are indexed by the ASCII code of
     /// the class letter. `None` disables recording.
     #[inline]
-    pub fn set_classes(&mut self, classes: Option<u128>) {
+    pub fn set_class_mask(&mut self, classes: Option<u128>) {
         (self.is_enabled, self.class_mask) = (classes.is_some(), classes.unwrap_or(0));
     }
 
@@ -127,7 +127,7 @@ impl EventRecorder {
 
     /// Appends the recorded events to `events`. They still count towards the limit until `take_events` is called.
     #[inline]
-    pub fn move_events(&mut self, events: &mut Vec<PubSubEvent>) {
+    pub fn drain_events_into(&mut self, events: &mut Vec<PubSubEvent>) {
         events.append(&mut self.events);
     }
 

@@ -9,7 +9,7 @@ use sunstar_base::Rules;
 const LENGTH_MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 const WORD_MIX: u64 = 0xd6e8_feb8_6659_fd93;
 const FINISH_MIX: u64 = 0xa076_1d64_78bd_642f;
-const VERSION_MIX: u64 = 0x8f5c_28f5_c28f_5c29;
+const KEY_VERSION_MIX: u64 = 0x8f5c_28f5_c28f_5c29;
 const EXPIRY_MIX: u64 = 0xe703_7ed1_a0b4_28db;
 /// The amount added to the hash salt for each 8-byte word, so that a word's hash depends on its position.
 const POSITION_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -33,8 +33,8 @@ pub fn of_bytes(seed: u64, bytes: &[u8]) -> u64 {
 /// Only the XOR of `seed` and the first word counts. So one of the two must be a constant or a hash: two counters cancel.
 #[inline]
 pub fn of_words(seed: u64, words: &[u64]) -> u64 {
-    let state =
-        words.iter().fold(seed ^ LENGTH_MIX, |state, &word| fold_mul(state ^ word, WORD_MIX));
+    let mix = |state: u64, &word: &u64| fold_mul(state ^ word, WORD_MIX);
+    let state = words.iter().fold(seed ^ LENGTH_MIX, mix);
     fold_mul(state ^ FINISH_MIX, LENGTH_MIX)
 }
 
@@ -89,10 +89,13 @@ pub(crate) fn of_value_range(key: u64, value: &[u8], start: usize, end: usize) -
 
 /// Hashes `bytes` at offset `position` (a multiple of 8) of a long string. Zero words add nothing, so gaps can be skipped.
 pub(crate) fn of_sparse_bytes(position: usize, bytes: &[u8]) -> u64 {
-    let hash = |salt: u64, word: u64| if word == 0 { 0 } else { fold_mul(salt ^ word, WORD_MIX) };
+    let hash = |salt: u64, word: u64| {
+        if word == 0 { 0 } else { fold_mul(salt ^ word, WORD_MIX) }
+    };
     let (words, tail) = bytes.as_chunks();
-    let (mut sum, mut salt) =
-        (0_u64, (position as u64 / 8).wrapping_mul(POSITION_STEP).wrapping_add(FINISH_MIX));
+    let offset = (position as u64 / 8).wrapping_mul(POSITION_STEP);
+    let mut salt = offset.wrapping_add(FINISH_MIX);
+    let mut sum = 0_u64;
     for &word in words {
         sum = sum.wrapping_add(hash(salt, u64::from_le_bytes(word)));
         salt = salt.wrapping_add(POSITION_STEP);
@@ -101,14 +104,14 @@ pub(crate) fn of_sparse_bytes(position: usize, bytes: &[u8]) -> u64 {
 }
 
 /// Returns the contribution of a long string's length to its hash.
-pub(crate) const fn of_length(length: usize) -> u64 {
+pub(crate) const fn of_string_length(length: usize) -> u64 {
     (length as u64).wrapping_mul(EXPIRY_MIX)
 }
 
 /// Hashes a key's version and expiry, if it has one. `key` is the hash of the key's name.
 #[inline]
 pub(crate) fn of_key_meta(key: u64, version: u64, expiry: u64) -> u64 {
-    let hash = fold_mul(key ^ VERSION_MIX, version ^ WORD_MIX);
+    let hash = fold_mul(key ^ KEY_VERSION_MIX, version ^ WORD_MIX);
     if expiry == 0 {
         hash
     } else {
@@ -116,8 +119,8 @@ pub(crate) fn of_key_meta(key: u64, version: u64, expiry: u64) -> u64 {
     }
 }
 
-/// One to eight bytes as a little-endian word, by overlapping reads. Copying them into a word would call `memcpy`, and
-/// then stall on reading what was just written in parts.
+/// Loads 1 to 8 bytes as a little-endian `u64`, using overlapping reads. Copying them to a buffer first would be
+/// slower: it calls `memcpy`, and reading the buffer back causes a store-forwarding stall.
 #[inline]
 fn load_partial_word(bytes: &[u8]) -> u64 {
     if let (Some(&low), Some(&high)) = (bytes.first_chunk(), bytes.last_chunk()) {
@@ -153,7 +156,7 @@ mod tests {
         assert_eq!(prefix_hash(13), 17_130_155_142_815_021_202);
         assert_eq!(prefix_hash(19), 3_560_663_780_393_249_036);
         assert_eq!(of_words(1, &[2, 3]), 10_763_595_839_679_664_797);
-        let sparse_hash = of_sparse_bytes(8, text).wrapping_add(of_length(27));
+        let sparse_hash = of_sparse_bytes(8, text).wrapping_add(of_string_length(27));
         assert_eq!(sparse_hash, 10_932_341_179_113_921_210);
         assert_eq!(of_value(1, text), 10_008_202_055_879_059_329);
     }
@@ -197,9 +200,8 @@ mod tests {
     #[test]
     fn version_and_expiry_matter() {
         let all = [(1, 0), (2, 0), (1, 1), (1, 2), (2, 1)];
-        let seen: std::collections::BTreeSet<u64> =
-            all.iter().map(|&(version, expiry)| of_key_meta(9, version, expiry)).collect();
-        assert_eq!(seen.len(), all.len());
+        let hashes = all.map(|(version, expiry)| of_key_meta(9, version, expiry));
+        assert_eq!(std::collections::BTreeSet::from(hashes).len(), all.len());
     }
 
     /// Hashes zeros of each length up to 19, and 19 bytes with each single bit set. Asserts that all hashes differ.

@@ -8,22 +8,23 @@ const SLOTS_PER_BLOCK: usize = 64;
 #[derive(Default)]
 pub(crate) struct SlotArray<T> {
     /// The per-slot values, in lazily allocated blocks of `SLOTS_PER_BLOCK`. Empty until the first write.
-    blocks: Vec<Option<Box<[T; SLOTS_PER_BLOCK]>>>,
+    value_blocks: Vec<Option<Box<[T; SLOTS_PER_BLOCK]>>>,
 }
 
 impl<T: Copy + Default> SlotArray<T> {
     #[inline]
     pub(crate) fn get(&self, slot: Slot) -> T {
-        let block = self.blocks.get(slot.position() / SLOTS_PER_BLOCK).and_then(Option::as_ref);
+        let block =
+            self.value_blocks.get(slot.position() / SLOTS_PER_BLOCK).and_then(Option::as_ref);
         block.map_or_else(T::default, |block| block[slot.position() % SLOTS_PER_BLOCK])
     }
 
     #[inline]
     pub(crate) fn get_mut(&mut self, slot: Slot) -> &mut T {
-        if self.blocks.is_empty() {
-            self.blocks.resize(usize::from(SLOT_COUNT) / SLOTS_PER_BLOCK, None);
+        if self.value_blocks.is_empty() {
+            self.value_blocks.resize(usize::from(SLOT_COUNT) / SLOTS_PER_BLOCK, None);
         }
-        let block = &mut self.blocks[slot.position() / SLOTS_PER_BLOCK];
+        let block = &mut self.value_blocks[slot.position() / SLOTS_PER_BLOCK];
         &mut block.get_or_insert_with(|| Box::new([T::default(); SLOTS_PER_BLOCK]))
             [slot.position() % SLOTS_PER_BLOCK]
     }

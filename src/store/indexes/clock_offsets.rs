@@ -18,21 +18,22 @@ use crate::encoding::content_hash;
 
 const OFFSET_HASH_SEED: u64 = 0x51c7_e2a9_0b64_d83f;
 
-/// A migration chunk that lags by at most this much is attributed to transit time, not clock skew. Its slot gets no
-/// offset, so that repeated migrations lose no time.
+/// If a migrating slot's timestamp is at most this many milliseconds behind the destination's clock, that counts as
+/// network delay and the slot gets no clock offset. Otherwise each migration would set its clock back a little.
 const CHUNK_TRANSIT_MAX_MS: i64 = 20;
 
-/// How far the time of each slot is ahead of its group's log time, in milliseconds.
+/// A migrated slot keeps its own clock for key expiry. This is how many ms each is ahead of its new group's clock.
 #[derive(Clone, Debug, Default)]
-pub struct ClockOffsets {
+pub struct SlotClockOffsets {
     /// The clock offset of each slot, omitting zero offsets.
     by_slot: BTreeMap<Slot, i64>,
     /// An order-independent checksum of all slots' clock offsets: the sum of their hashes.
     hash: u64,
 }
 
-impl ClockOffsets {
-    /// Estimates a slot's offset from a migration chunk sent at slot time `sent_ms` and applied at log time `now_ms`.
+impl SlotClockOffsets {
+    /// Estimates how far a migrating slot's expiry clock is ahead of this group's. One of its chunks was sent at
+    /// `sent_ms` by the slot's clock, and is applied at `now_ms` by the group's.
     pub fn estimate_offset(sent_ms: u64, now_ms: u64) -> i64 {
         let offset = sent_ms.wrapping_sub(now_ms).cast_signed();
         if (-CHUNK_TRANSIT_MAX_MS..0).contains(&offset) { 0 } else { offset }
@@ -45,8 +46,8 @@ impl ClockOffsets {
     }
 
     pub(crate) fn set(&mut self, slot: Slot, offset: i64) {
-        let old = hash_of_offset(slot, self.get(slot));
-        self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_of_offset(slot, offset));
+        let old = hash_slot_clock_offset(slot, self.get(slot));
+        self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_slot_clock_offset(slot, offset));
         if offset == 0 {
             self.by_slot.remove(&slot);
         } else {
@@ -72,13 +73,14 @@ impl ClockOffsets {
 
     /// Recomputes the hash from every offset.
     pub fn recomputed_hash(&self) -> u64 {
-        let hashes = self.by_slot.iter().map(|(&slot, &offset)| hash_of_offset(slot, offset));
+        let hashes =
+            self.by_slot.iter().map(|(&slot, &offset)| hash_slot_clock_offset(slot, offset));
         hashes.fold(0, u64::wrapping_add)
     }
 }
 
 /// Hashes one slot's clock offset. The hash of all slots' offsets is the sum of these.
-pub fn hash_of_offset(slot: Slot, offset: i64) -> u64 {
+pub fn hash_slot_clock_offset(slot: Slot, offset: i64) -> u64 {
     let words = [slot.number().into(), offset.cast_unsigned()];
     if offset == 0 { 0 } else { content_hash::of_words(OFFSET_HASH_SEED, &words) }
 }

@@ -11,7 +11,7 @@ use sunstar_base::limits::DATABASES;
 use crate::table::{Name, Table};
 
 /// The name of the record with a slot's `SWAPDB` mapping. Without it, each database is stored under its own number.
-pub const DB_MAP: Name<'static> = Name::of_record(b"=");
+pub const DATABASE_MAP_RECORD: Name<'static> = Name::of_internal_record(b"=");
 
 /// Maps each client-visible database number to the number under which its keys are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,10 +36,11 @@ impl DatabaseMap {
     pub(crate) const IDENTITY: Self = Self([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 
     pub(crate) fn from_table(table: &Table) -> Self {
-        table.get(DB_MAP).and_then(|record| Self::decode(record.value())).unwrap_or(Self::IDENTITY)
+        let record = table.get(DATABASE_MAP_RECORD);
+        record.and_then(|record| Self::decode(record.value())).unwrap_or(Self::IDENTITY)
     }
 
-    /// Parses the value of [`DB_MAP`]. Returns `None` unless it is a permutation of the database numbers.
+    /// Parses the value of [`DATABASE_MAP_RECORD`]. Returns `None` unless it is a permutation of the database numbers.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let seen = bytes.iter().fold(0, |seen, &it| seen | 1_u16.unbounded_shl(it.into()));
         bytes.try_into().ok().filter(|_| seen == u16::MAX).map(Self)
@@ -52,14 +53,14 @@ impl DatabaseMap {
 }
 
 impl DatabaseStats {
-    /// Updates the counts for a changed entry. `expiries` is `[old, new]`, where `None` means that the entry is absent.
+    /// Updates a database's counts of keys and TTLs. `expiries` is the key's `[old, new]` expiry; `None` if absent.
     #[inline]
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, expiries: [Option<u64>; 2]) {
         if name.database == 0 && !name.is_internal {
             return;
         }
         let [old, new] = expiries.map(|it| (u64::from(it.is_some()), u64::from(it > Some(0))));
-        if name == DB_MAP {
+        if name == DATABASE_MAP_RECORD {
             self.swapdb_slot_count = self.swapdb_slot_count + new.0 - old.0;
         } else if !name.is_internal && old != new {
             let size = &mut self.sizes_by_slot.entry(slot).or_default()[usize::from(name.database)];
@@ -68,13 +69,13 @@ impl DatabaseStats {
     }
 
     pub(crate) fn clear(&mut self, slot: Slot, table: &Table) -> Option<Box<DatabaseSizes>> {
-        self.swapdb_slot_count -= u64::from(table.get(DB_MAP).is_some());
+        self.swapdb_slot_count -= u64::from(table.get(DATABASE_MAP_RECORD).is_some());
         self.sizes_by_slot.remove(&slot).map(Box::new)
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table, sizes: Option<Box<DatabaseSizes>>) {
-        self.swapdb_slot_count += u64::from(table.get(DB_MAP).is_some());
+        self.swapdb_slot_count += u64::from(table.get(DATABASE_MAP_RECORD).is_some());
         self.sizes_by_slot.extend(sizes.map(|sizes| (slot, *sizes)));
     }
 }

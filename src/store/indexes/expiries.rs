@@ -9,11 +9,11 @@ use std::mem;
 use sunstar_base::Slot;
 
 use super::by_slot::SlotArray;
-use super::clock_offsets::ClockOffsets;
+use super::clock_offsets::SlotClockOffsets;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SlotExpiries {
-    /// The earliest deadline of the slot's entries and hash fields, on the slot's clock. Zero if there is none.
+    /// The earliest expiry time of the slot's entries and hash fields, by that slot's own clock. Zero if none expires.
     earliest: u64,
     expiring_keys: u64,
 }
@@ -21,12 +21,12 @@ pub(crate) struct SlotExpiries {
 #[derive(Default)]
 pub(crate) struct ExpiryIndex {
     slots: SlotArray<SlotExpiries>,
-    /// The first deadline of each slot that has one, in the group's log time.
-    first_deadlines: BTreeSet<(u64, Slot)>,
-    /// The minimum of `first_deadlines`, cached because every command checks it.
+    /// Each slot's earliest expiry time, if it has one, by the clock of the group's log entries.
+    first_deadline_by_slot: BTreeSet<(u64, Slot)>,
+    /// The minimum of `first_deadline_by_slot`, cached because every command checks it.
     earliest_deadline: Option<u64>,
     /// The offset of each slot's clock from log time. Unlike the other fields, this is replicated state.
-    clock_offsets: ClockOffsets,
+    slot_clock_offsets: SlotClockOffsets,
     key_count: u64,
     /// Whether indexing is disabled, for scratch tables that are dropped before any expired key is freed.
     is_disabled: bool,
@@ -34,8 +34,8 @@ pub(crate) struct ExpiryIndex {
 
 impl ExpiryIndex {
     /// Creates an index that tracks no deadlines.
-    pub(crate) fn disabled(clock_offsets: ClockOffsets) -> Self {
-        Self { clock_offsets, is_disabled: true, ..Self::default() }
+    pub(crate) fn new_disabled(slot_clock_offsets: SlotClockOffsets) -> Self {
+        Self { slot_clock_offsets, is_disabled: true, ..Self::default() }
     }
 
     /// Records that an entry's earliest deadline changed from `old` to `new` (0: none). `first_left` recomputes the
@@ -65,7 +65,7 @@ impl ExpiryIndex {
         }
     }
 
-    /// Removes a cleared slot from the index, and returns its summary for `restore`.
+    /// Removes an emptied slot from the expiry index, and returns its index entry so that `restore` can undo this.
     pub(crate) fn clear(&mut self, slot: Slot) -> SlotExpiries {
         let cleared = self.slots.get(slot);
         if cleared.earliest != 0 {
@@ -88,20 +88,20 @@ impl ExpiryIndex {
 
     /// Returns the offset of each slot's clock from the group's log time.
     #[inline]
-    pub(crate) const fn clock_offsets(&self) -> &ClockOffsets {
-        &self.clock_offsets
+    pub(crate) const fn slot_clock_offsets(&self) -> &SlotClockOffsets {
+        &self.slot_clock_offsets
     }
 
     /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
     pub(crate) fn set_clock_offset(&mut self, slot: Slot, offset: i64) {
         let cleared = self.clear(slot);
-        self.clock_offsets.set(slot, offset);
+        self.slot_clock_offsets.set(slot, offset);
         self.restore(slot, cleared);
     }
 
-    /// Returns each slot's earliest deadline in log time, in ascending order.
-    pub(crate) fn first_deadlines(&self) -> impl Iterator<Item = (u64, Slot)> {
-        self.first_deadlines.iter().copied()
+    /// Returns the earliest key expiry of each slot, soonest first, on the clock of the Raft log's timestamps.
+    pub(crate) fn first_deadline_by_slot(&self) -> impl Iterator<Item = (u64, Slot)> {
+        self.first_deadline_by_slot.iter().copied()
     }
 
     /// Returns whether any slot has an expiry deadline at or before this log time.
@@ -132,13 +132,14 @@ impl ExpiryIndex {
         if old == new {
             return;
         }
+        let key = |expiry| (self.slot_clock_offsets.log_time(slot, expiry), slot);
         if old != 0 {
-            self.first_deadlines.remove(&(self.clock_offsets.log_time(slot, old), slot));
+            self.first_deadline_by_slot.remove(&key(old));
         }
         if new != 0 {
-            self.first_deadlines.insert((self.clock_offsets.log_time(slot, new), slot));
+            self.first_deadline_by_slot.insert(key(new));
         }
-        self.earliest_deadline = self.first_deadlines.first().map(|&(time, _)| time);
+        self.earliest_deadline = self.first_deadline_by_slot.first().map(|&(time, _)| time);
     }
 }
 
@@ -173,10 +174,10 @@ mod tests {
                     }
                 }
             }
-            let first =
-                |slot| Some((expiries.clock_offsets.log_time(slot, first_in(&model, slot)?), slot));
+            let offsets = &expiries.slot_clock_offsets;
+            let first = |slot| Some((offsets.log_time(slot, first_in(&model, slot)?), slot));
             let firsts: BTreeSet<_> = slots.into_iter().filter_map(first).collect();
-            assert!(expiries.first_deadlines().eq(firsts.iter().copied()), "step {step}");
+            assert!(expiries.first_deadline_by_slot().eq(firsts.iter().copied()), "step {step}");
             assert_eq!(expiries.has_due_expiry(3), firsts.first().is_some_and(|it| it.0 <= 3));
             assert_eq!(expiries.key_count(), model.values().filter(|it| **it != 0).count() as u64);
         }

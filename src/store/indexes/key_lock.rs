@@ -33,18 +33,18 @@ impl LockMode {
 }
 
 impl KeyLock {
-    /// The maximum number of key locks that fit in the name of a lock record.
-    pub const LIST_MAX: usize = 4_096;
+    /// The most key locks in one list. A list must fit in the name of the internal key that stores the locks.
+    pub const LOCKS_PER_RECORD_MAX: usize = 4_096;
 
     /// Returns a lock on one key. `at` must be the key's location in database 0.
     #[inline]
     pub fn of_key(at: Location, mode: LockMode) -> Self {
-        Self(Self::of_slot(at.slot, mode).0 | (at.hash & HASH_BITS).max(2))
+        Self(Self::of_whole_slot(at.slot, mode).0 | (at.hash & HASH_BITS).max(2))
     }
 
     /// Returns a lock on all keys of a slot.
     #[inline]
-    pub const fn of_slot(slot: Slot, mode: LockMode) -> Self {
+    pub const fn of_whole_slot(slot: Slot, mode: LockMode) -> Self {
         Self((slot.number() as u64) << SLOT_SHIFT | mode as u64)
     }
 
@@ -100,8 +100,8 @@ impl KeyLock {
         same_key.or_else(|| between(slot, slot | EXCLUSIVE_BIT)).map(|_| self)
     }
 
-    /// Returns whether one of the sorted locks in `others` covers all keys of this lock, in any mode.
-    pub fn is_within(self, others: &[Self]) -> bool {
+    /// Returns whether a lock in `others` (sorted) covers all of this lock's keys, whether shared or exclusive.
+    pub fn is_covered_by_any(self, others: &[Self]) -> bool {
         self.exclusive().conflict_with(others) == Some(self.exclusive())
     }
 
@@ -114,23 +114,22 @@ impl KeyLock {
             }
             list.sort_unstable();
             list.dedup();
-            if list.len() <= Self::LIST_MAX {
+            if list.len() <= Self::LOCKS_PER_RECORD_MAX {
                 return;
             }
         }
     }
 
     /// Encodes `list` into `out`, with eight bytes per lock.
-    pub fn write_list(list: &[Self], out: &mut Vec<u8>) {
+    pub fn encode_list(list: &[Self], out: &mut Vec<u8>) {
         out.extend(list.iter().flat_map(|it| it.0.to_le_bytes()));
     }
 
     /// Decodes a list of locks. Returns `None` if it is malformed, unsorted or too long.
-    pub fn read_list(bytes: &[u8]) -> Option<Vec<Self>> {
+    pub fn decode_list(bytes: &[u8]) -> Option<Vec<Self>> {
         let (words, []) = bytes.as_chunks() else { return None };
-        let list = (words.len() <= Self::LIST_MAX).then(|| {
-            words.iter().map(|word| Self(u64::from_le_bytes(*word))).collect::<Vec<_>>()
-        })?;
+        let locks = words.iter().map(|word| Self(u64::from_le_bytes(*word)));
+        let list: Vec<_> = (words.len() <= Self::LOCKS_PER_RECORD_MAX).then(|| locks.collect())?;
         let is_valid =
             list.last().is_none_or(|&last| last <= Self::of_all_slots(LockMode::Exclusive));
         (is_valid && list.is_sorted()).then_some(list)
@@ -148,7 +147,7 @@ mod tests {
         let (slot, hash) = (Slot::new(number).unwrap(), 2 * u64::from(key + 1));
         match rng.u8(..12) {
             0 => (KeyLock::of_all_slots(mode), u16::MAX, mode),
-            1 | 2 => (KeyLock::of_slot(slot, mode), 0xf << (4 * number), mode),
+            1 | 2 => (KeyLock::of_whole_slot(slot, mode), 0xf << (4 * number), mode),
             _ => (KeyLock::of_key(Location { slot, hash }, mode), 1 << (4 * number + key), mode),
         }
     }
@@ -176,7 +175,7 @@ mod tests {
             KeyLock::normalize(&mut list);
             list
         };
-        assert_eq!(normalized(1), [KeyLock::of_slot(Slot::default(), Exclusive)]);
+        assert_eq!(normalized(1), [KeyLock::of_whole_slot(Slot::default(), Exclusive)]);
         assert_eq!(normalized(5_000), [KeyLock::of_all_slots(Exclusive)]);
     }
 }

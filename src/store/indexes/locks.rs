@@ -40,8 +40,8 @@ const LOCK_KINDS: [LockKind; 5] = [
 /// A granted lock, or a queued request for one.
 #[derive(Debug)]
 pub struct Lock {
-    /// The slot that stores the lock's record.
-    pub record_slot: Slot,
+    /// The hash slot that holds the internal key in which this lock is stored.
+    pub stored_in_slot: Slot,
     /// The name of the lock's record.
     pub name: Vec<u8>,
     /// The kind of owner that holds or waits for the lock, such as a prepared transaction or a pipeline.
@@ -52,7 +52,7 @@ pub struct Lock {
     pub age_order: u64,
     /// The locked keys, sorted.
     pub keys: Vec<KeyLock>,
-    /// The end of the lock's lease on the clock of `record_slot`, or 0 if it has no lease.
+    /// When the lock expires, by the clock of the slot that stores it (`stored_in_slot`), or 0 if it never does.
     pub(crate) expiry: u64,
 }
 
@@ -62,13 +62,13 @@ pub(crate) struct LockIndex {
     /// Single-slot and transaction locks, listed under each slot that they cover. Shared and exclusive locks have
     /// separate sorted lists, so that thousands of readers of one key need not scan each other.
     by_slot: Map<Slot, [Vec<Rc<Lock>>; 2]>,
-    /// For each slot, how many of the locks in `by_slot` are stored in it. Gives those locks an iteration order.
-    records_per_slot: BTreeMap<Slot, usize>,
+    /// How many locks of `by_slot` have their record in each slot. Unlike `by_slot`, this can be iterated in order.
+    lock_record_count_by_slot: BTreeMap<Slot, usize>,
     /// The multi-slot locks that belong to no transaction, with their slots. There are only a few per gateway.
     multi_slot_locks: Vec<(Lock, SlotSet)>,
     counts_by_kind: [usize; LOCK_KINDS.len()],
     /// Whether a lock or queue entry that blocked other waiters may have been released. Not replicated.
-    pub(crate) may_have_released: bool,
+    pub(crate) may_have_unblocked_waiters: bool,
 }
 
 impl LockKind {
@@ -78,53 +78,53 @@ impl LockKind {
         !matches!(self, Self::QueuedCommand | Self::QueuedLock)
     }
 
-    /// Returns the record name for a lock of this kind. `keys` must be normalized.
+    /// Encodes a lock of this kind as the name of the internal record that stores it. `keys` must be normalized.
     pub fn name(self, owner: u64, rank: u64, keys: &[KeyLock]) -> Vec<u8> {
         let mut name = Vec::with_capacity(18 + 8 * keys.len());
         name.extend([KEY_LOCK_PREFIX, self as u8]);
         name.extend(owner.to_le_bytes());
         name.extend(rank.to_le_bytes());
-        KeyLock::write_list(keys, &mut name);
+        KeyLock::encode_list(keys, &mut name);
         name
     }
 }
 
 impl Lock {
     /// Parses a lock from the name of its record. Returns `None` if the record is not a lock.
-    pub fn read(record_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
+    pub fn read(stored_in_slot: Slot, name: &[u8], expiry: u64) -> Option<Self> {
         let mut reader = Reader(name);
         let [KEY_LOCK_PREFIX, kind] = reader.take_array().ok()? else { return None };
         let (kind, owner, age_order) =
             (*LOCK_KINDS.get(usize::from(kind))?, reader.u64().ok()?, reader.u64().ok()?);
-        let keys = KeyLock::read_list(reader.0)?;
-        Some(Self { record_slot, name: name.to_vec(), kind, owner, age_order, keys, expiry })
+        let keys = KeyLock::decode_list(reader.0)?;
+        Some(Self { stored_in_slot, name: name.to_vec(), kind, owner, age_order, keys, expiry })
     }
 
-    /// Returns whether this is a prepared transaction's lock with keys outside `record_slot`.
+    /// Returns whether this is a prepared transaction's lock that covers keys outside the slot that stores it.
     pub fn spans_slots(&self) -> bool {
         self.kind == LockKind::Prepared && self.other_slots().next().is_some()
     }
 
-    /// Returns the slots other than `record_slot` in which the lock has keys, in ascending order.
+    /// Returns the slots of the locked keys in ascending order, except the slot that stores the lock.
     pub fn other_slots(&self) -> impl Iterator<Item = Slot> {
         let runs = self.keys.chunk_by(|a, b| a.slot() == b.slot());
-        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.record_slot)
+        runs.filter_map(|run| run[0].slot()).filter(|&slot| slot != self.stored_in_slot)
     }
 
     fn record_key(&self) -> (Slot, &[u8]) {
-        (self.record_slot, &self.name)
+        (self.stored_in_slot, &self.name)
     }
 
-    /// Returns the lock's sort key within a slot. It orders by kind and owner first, as they start the record name.
+    /// Returns the key by which a slot's locks are sorted: the stored name, which starts with the kind and the owner.
     fn sort_key(&self) -> (&[u8], Slot) {
-        (&self.name, self.record_slot)
+        (&self.name, self.stored_in_slot)
     }
 }
 
 impl LockIndex {
-    /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
+    /// Updates the index after the stored lock `name` was written with `expiry`, or deleted (`None`).
     pub(crate) fn update(&mut self, home_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
-        self.may_have_released |= expiry.is_none();
+        self.may_have_unblocked_waiters |= expiry.is_none();
         if !name.is_internal || name.key.first() != Some(&KEY_LOCK_PREFIX) {
             return;
         }
@@ -136,11 +136,12 @@ impl LockIndex {
     }
 
     fn insert(&mut self, lock: Lock) {
-        if lock.spans_slots() || lock.keys.iter().all(|key| key.slot() == Some(lock.record_slot)) {
+        if lock.spans_slots() || lock.keys.iter().all(|key| key.slot() == Some(lock.stored_in_slot))
+        {
             let (is_exclusive, lock) =
                 (lock.keys.iter().any(|key| key.is_exclusive()), Rc::new(lock));
-            *self.records_per_slot.entry(lock.record_slot).or_default() += 1;
-            for slot in lock.other_slots().chain([lock.record_slot]) {
+            *self.lock_record_count_by_slot.entry(lock.stored_in_slot).or_default() += 1;
+            for slot in lock.other_slots().chain([lock.stored_in_slot]) {
                 let list = &mut self.by_slot.entry(slot).or_default()[usize::from(is_exclusive)];
                 let position = list.partition_point(|it| it.sort_key() < lock.sort_key());
                 list.insert(position, lock.clone());
@@ -159,8 +160,9 @@ impl LockIndex {
             self.counts_by_kind[self.multi_slot_locks.remove(at).0.kind as usize] -= 1;
         } else if let Some(lock) = self.remove_from_slot(home_slot, (name, home_slot)) {
             self.counts_by_kind[lock.kind as usize] -= 1;
-            let count = self.records_per_slot.remove(&home_slot).expect("the lock was listed");
-            self.records_per_slot.extend((count > 1).then_some((home_slot, count - 1)));
+            let count =
+                self.lock_record_count_by_slot.remove(&home_slot).expect("the lock was listed");
+            self.lock_record_count_by_slot.extend((count > 1).then_some((home_slot, count - 1)));
             for slot in lock.other_slots() {
                 self.remove_from_slot(slot, lock.sort_key());
             }
@@ -180,8 +182,8 @@ impl LockIndex {
 
     /// Removes the locks whose records are in this slot.
     pub(crate) fn clear(&mut self, home_slot: Slot) {
-        let stored =
-            self.locks_on(home_slot, LockMode::Exclusive).filter(|it| it.record_slot == home_slot);
+        let locks = self.locks_on(home_slot, LockMode::Exclusive);
+        let stored = locks.filter(|it| it.stored_in_slot == home_slot);
         // Remove the locks in reverse order, to avoid shifting the remaining ones.
         for name in stored.map(|it| it.name.clone()).collect::<Vec<_>>().iter().rev() {
             self.remove(home_slot, name);
@@ -190,12 +192,12 @@ impl LockIndex {
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, home_slot: Slot, table: &Table) {
-        if table.totals().transient_count > 0 {
+        if table.totals().transient_record_count > 0 {
             table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
         }
     }
 
-    /// Returns the locks that cover keys in `slot` or are stored there. If `mode` is shared, may omit read locks.
+    /// Returns the locks on keys of `slot`, or stored in it. For a reader, may omit read locks, which cannot conflict.
     #[inline]
     pub(crate) fn locks_on(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
         let lists = self.by_slot.get(&slot).map_or(&[][..], |both| match mode {
@@ -224,13 +226,13 @@ impl LockIndex {
     #[inline]
     fn multi_slot_locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
         let locks = self.multi_slot_locks.iter();
-        locks.filter(move |it| it.1.contains(slot) || it.0.record_slot == slot).map(|it| &it.0)
+        locks.filter(move |it| it.1.contains(slot) || it.0.stored_in_slot == slot).map(|it| &it.0)
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Lock> {
-        let stored = self.records_per_slot.keys().flat_map(|&slot| {
+        let stored = self.lock_record_count_by_slot.keys().flat_map(|&slot| {
             let locks = self.by_slot[&slot].iter().flatten().map(Rc::as_ref);
-            locks.filter(move |it| it.record_slot == slot)
+            locks.filter(move |it| it.stored_in_slot == slot)
         });
         stored.chain(self.multi_slot_locks.iter().map(|it| &it.0))
     }

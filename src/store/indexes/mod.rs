@@ -11,8 +11,8 @@ mod prepared;
 mod slot_locks;
 
 pub(crate) use self::by_slot::SlotArray;
-pub use self::clock_offsets::{ClockOffsets, hash_of_offset};
-pub use self::databases::{DB_MAP, DatabaseMap, DatabaseSize};
+pub use self::clock_offsets::{SlotClockOffsets, hash_slot_clock_offset};
+pub use self::databases::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize};
 pub(crate) use self::databases::{DatabaseSizes, DatabaseStats};
 pub(crate) use self::expiries::{ExpiryIndex, SlotExpiries};
 pub use self::key_lock::{KeyLock, LockMode};

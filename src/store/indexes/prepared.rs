@@ -1,49 +1,53 @@
-//! An index of the records of cross-group transactions: prepares (`HOLD`), decisions and fences.
+//! Indexes the two-phase commit records of cross-group transactions: prepares (`HOLD`), decisions and fencing tokens.
 //!
-//! A prepared slot is not served, like a frozen one, so all checks for migrating slots also cover prepared slots.
+//! A slot locked by a prepare counts as not served, as during migration, so the same checks cover both cases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use sunstar_base::Slot;
 
-use crate::table::records::{DECISION_PREFIX, FENCE_RECORD, PREPARE, decision_name, prepare_name};
+use crate::table::records::{
+    PREPARE_RECORD, TXN_DECISION_PREFIX, TXN_FENCE_RECORD, prepare_record_name,
+    txn_decision_record_name,
+};
 use crate::table::{Name, Table};
 
-/// A record's type byte, its slot, and either a decision's nonce or the exclusive end of a prepared slot range.
-type RecordKey = (u8, Slot, u64);
+/// A transaction record's index key: its type, its slot, and a number. The number is the transaction's nonce for a
+/// commit decision, or the exclusive end of the slot range for a prepare.
+type TxnRecordKey = (u8, Slot, u64);
 
 /// An index of transaction records. Derived from the tables, so not stored in snapshots.
 #[derive(Default)]
 pub(crate) struct PreparedTxnIndex {
-    records: BTreeSet<RecordKey>,
+    records: BTreeSet<TxnRecordKey>,
     /// The number of prepare (`HOLD`) records.
     prepared_count: usize,
     /// The first and last slot of each range locked by a prepared transaction. The ranges do not overlap.
     locked_ranges: BTreeMap<Slot, Slot>,
 }
 
-fn record_key(slot: Slot, name: Name<'_>) -> Option<RecordKey> {
+fn record_key(slot: Slot, name: Name<'_>) -> Option<TxnRecordKey> {
     match *name.key {
         _ if !name.is_internal => None,
-        [tag @ (PREPARE | FENCE_RECORD)] => Some((tag, slot, 0)),
-        [PREPARE, low, high] => {
+        [tag @ (PREPARE_RECORD | TXN_FENCE_RECORD)] => Some((tag, slot, 0)),
+        [PREPARE_RECORD, low, high] => {
             let last = Slot::new(u16::from_le_bytes([low, high]))?;
-            Some((PREPARE, slot, u64::from(last.number()) + 1))
+            Some((PREPARE_RECORD, slot, u64::from(last.number()) + 1))
         }
-        [DECISION_PREFIX, ref nonce @ ..] => {
-            Some((DECISION_PREFIX, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
+        [TXN_DECISION_PREFIX, ref nonce @ ..] => {
+            Some((TXN_DECISION_PREFIX, slot, u64::from_le_bytes(nonce.try_into().ok()?)))
         }
         _ => None,
     }
 }
 
-/// Returns the last slot of the range if the record prepares a slot range.
-fn range_end((tag, _, end): RecordKey) -> Option<Slot> {
-    Slot::new(u16::try_from(end.checked_sub(1)?).ok()?).filter(|_| tag == PREPARE)
+/// If the record is that of a transaction prepared on a range of slots, returns the last slot of that range.
+fn range_end((tag, _, end): TxnRecordKey) -> Option<Slot> {
+    Slot::new(u16::try_from(end.checked_sub(1)?).ok()?).filter(|_| tag == PREPARE_RECORD)
 }
 
-fn record_key_range(tag: u8, slot: Slot) -> RangeInclusive<RecordKey> {
+fn record_key_range(tag: u8, slot: Slot) -> RangeInclusive<TxnRecordKey> {
     (tag, slot, 0)..=(tag, slot, u64::MAX)
 }
 
@@ -51,7 +55,7 @@ impl PreparedTxnIndex {
     /// Updates the index after a record was added or removed.
     pub(crate) fn update(&mut self, slot: Slot, name: Name<'_>, exists: bool) {
         let Some(key) = record_key(slot, name) else { return };
-        let is_hold = key.0 == PREPARE;
+        let is_hold = key.0 == PREPARE_RECORD;
         match range_end(key) {
             Some(last) if exists => _ = self.locked_ranges.insert(slot, last),
             Some(_) => _ = self.locked_ranges.remove(&slot),
@@ -65,16 +69,16 @@ impl PreparedTxnIndex {
     }
 
     pub(crate) fn clear(&mut self, slot: Slot) {
-        self.prepared_count -= self.records.range(record_key_range(PREPARE, slot)).count();
+        self.prepared_count -= self.records.range(record_key_range(PREPARE_RECORD, slot)).count();
         self.locked_ranges.remove(&slot);
-        for tag in [PREPARE, DECISION_PREFIX, FENCE_RECORD] {
+        for tag in [PREPARE_RECORD, TXN_DECISION_PREFIX, TXN_FENCE_RECORD] {
             self.records.extract_if(record_key_range(tag, slot), |_| true).for_each(drop);
         }
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, slot: Slot, table: &Table) {
-        if table.totals().transient_count > 0 {
+        if table.totals().transient_record_count > 0 {
             table.entries().for_each(|entry| self.update(slot, entry.name(), true));
         }
     }
@@ -86,7 +90,8 @@ impl PreparedTxnIndex {
 
     #[inline(never)]
     fn covers_slot(&self, slot: Slot) -> bool {
-        self.records.contains(&(PREPARE, slot, 0)) || self.overlapping_range(slot..=slot).is_some()
+        self.records.contains(&(PREPARE_RECORD, slot, 0))
+            || self.overlapping_range(slot..=slot).is_some()
     }
 
     pub(crate) fn overlapping_range(
@@ -97,22 +102,24 @@ impl PreparedTxnIndex {
         (last >= *slots.start()).then_some(first..=last)
     }
 
-    /// Returns whether any of `slots` is prepared individually instead of as part of a range.
+    /// Returns whether a transaction has prepared (two-phase commit) in one of `slots` alone, not in a slot range.
     pub(crate) fn has_single_slot_prepare(&self, slots: &RangeInclusive<Slot>) -> bool {
-        let mut keys = self.records.range((PREPARE, *slots.start(), 0)..);
+        let mut keys = self.records.range((PREPARE_RECORD, *slots.start(), 0)..);
         let single = keys.find(|&&key| range_end(key).is_none());
-        single.is_some_and(|(tag, slot, _)| *tag == PREPARE && slots.contains(slot))
+        single.is_some_and(|(tag, slot, _)| *tag == PREPARE_RECORD && slots.contains(slot))
     }
 
-    /// Returns the slot range and record name of each prepare and decision record.
+    /// Iterates over the stored prepares and commit decisions of unfinished transactions, as slot range and record name.
     pub(crate) fn unfinished_records(
         &self,
     ) -> impl Iterator<Item = (RangeInclusive<Slot>, Vec<u8>)> {
-        let keys = self.records.iter().take_while(|(tag, ..)| *tag != FENCE_RECORD);
+        let keys = self.records.iter().take_while(|(tag, ..)| *tag != TXN_FENCE_RECORD);
         keys.map(|&key @ (tag, slot, nonce)| {
             let last = range_end(key);
-            let name =
-                if tag == PREPARE { prepare_name(last) } else { decision_name(nonce).into() };
+            let name = match tag {
+                PREPARE_RECORD => prepare_record_name(last),
+                _ => txn_decision_record_name(nonce).into(),
+            };
             (slot..=last.unwrap_or(slot), name)
         })
     }

@@ -21,42 +21,42 @@ pub(crate) struct SlotLockIndex {
 }
 
 pub(crate) struct SlotLock {
-    /// The slot that stores the lock's record.
-    pub(crate) record_slot: Slot,
+    /// The hash slot that holds the internal key in which this lock is stored.
+    pub(crate) stored_in_slot: Slot,
     pub(crate) nonce: u64,
     pub(crate) name: Vec<u8>,
     pub(crate) keys: Vec<LockedKey>,
     /// The slots that contain the locked keys.
     pub(crate) slots: SlotSet,
-    /// The end of the lock's lease, on the clock of `record_slot`.
+    /// The end of the lock's lease, on the clock of `stored_in_slot`.
     pub(crate) expiry: u64,
 }
 
 impl SlotLockIndex {
     /// Updates the index for a record that now has `expiry`, or that was removed if `expiry` is `None`.
-    pub(crate) fn update(&mut self, record_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
+    pub(crate) fn update(&mut self, stored_in_slot: Slot, name: Name<'_>, expiry: Option<u64>) {
         let Some(rest) = name.key.strip_prefix(&[SLOT_LOCK_PREFIX]).filter(|_| name.is_internal)
         else {
             return;
         };
-        self.locks.retain(|lock| lock.record_slot != record_slot || lock.name != name.key);
+        self.locks.retain(|lock| lock.stored_in_slot != stored_in_slot || lock.name != name.key);
         if let Some(expiry) = expiry
             && let Some((nonce, rest)) = rest.split_first_chunk()
             && let Some(keys) = locked_keys_of(rest)
         {
             let (name, slots) = (name.key.to_vec(), keys.iter().map(|it| it.slot()).collect());
             let nonce = u64::from_le_bytes(*nonce);
-            self.locks.push(SlotLock { record_slot, nonce, name, keys, slots, expiry });
+            self.locks.push(SlotLock { stored_in_slot, nonce, name, keys, slots, expiry });
         }
     }
 
     pub(crate) fn clear(&mut self, home_slot: Slot) {
-        self.locks.retain(|lock| lock.record_slot != home_slot);
+        self.locks.retain(|lock| lock.stored_in_slot != home_slot);
     }
 
     /// Undoes [`Self::clear`].
     pub(crate) fn restore(&mut self, home_slot: Slot, table: &Table) {
-        if table.totals().transient_count > 0 {
+        if table.totals().transient_record_count > 0 {
             table.entries().for_each(|it| self.update(home_slot, it.name(), Some(it.expiry())));
         }
     }

@@ -33,8 +33,8 @@ impl BytesByCategory {
         }
     }
 
-    pub(super) fn of(entry: &Entry) -> Self {
-        Self::new(entry.is_record(), entry_cost(entry).actual, entry.expiry())
+    pub(super) fn from_entry(entry: &Entry) -> Self {
+        Self::new(entry.is_internal_record(), entry_cost(entry).actual, entry.expiry())
     }
 
     const fn replace(&mut self, old: Self, new: Self) {
@@ -44,7 +44,7 @@ impl BytesByCategory {
 }
 
 impl MemoryBreakdown {
-    pub(super) fn disabled() -> Self {
+    pub(super) fn new_disabled() -> Self {
         Self { is_disabled: true, ..Self::default() }
     }
 
@@ -52,12 +52,12 @@ impl MemoryBreakdown {
     #[inline]
     pub(super) fn update_slot(&mut self, slot: Slot, old: BytesByCategory, new: BytesByCategory) {
         if old.internal_records != new.internal_records || old.expiring_keys != new.expiring_keys {
-            self.update(slot, old, new);
+            self.replace_slot_bytes(slot, old, new);
         }
     }
 
     #[inline(never)]
-    fn update(&mut self, slot: Slot, old: BytesByCategory, new: BytesByCategory) {
+    fn replace_slot_bytes(&mut self, slot: Slot, old: BytesByCategory, new: BytesByCategory) {
         if self.is_disabled {
             return;
         }

@@ -17,10 +17,10 @@ use crate::effects::{DEL_EVENT, EventType, KeyChange};
 use crate::encoding::content_hash::{of_value_range, of_value_suffix};
 use crate::planted::{PlantedBug, is_planted};
 use crate::string::{LongString, StrRef};
-use crate::table::{Deadlines, Entry, KeyMeta, Location, Name, entry_cost, v3_memory_cost};
+use crate::table::{Deadlines, Entry, KeyMeta, Location, Name, entry_cost, v3_entry_bytes};
 
 /// The CPU cost charged for adding, changing or removing a key, excluding the hashing of its bytes.
-const CHANGE_CPU_COST: u64 = 25;
+const KEY_CHANGE_CPU_COST: u64 = 25;
 
 const FIELDS_EXPIRED_EVENT: EventType = (b'h', "hexpired");
 
@@ -40,14 +40,14 @@ pub struct KeyCursor<'a> {
 impl SlotTables {
     /// Returns a cursor for `name` in the served `slot`. An expired key is removed first.
     #[inline]
-    pub fn live_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
+    pub fn live_key_cursor<'a>(&'a mut self, slot: Slot, name: Name<'a>) -> KeyCursor<'a> {
         self.cursor_at(Location { slot, hash: name.hash() }, name)
     }
 
     /// Returns a cursor for `name`, given its precomputed slot and hash. An expired key is removed first.
     #[inline]
     pub fn cursor_at<'a>(&'a mut self, at: Location, name: Name<'a>) -> KeyCursor<'a> {
-        let (at, name) = self.stored_location(at, name);
+        let (at, name) = self.location_after_swapdb(at, name);
         let mut cursor = self.raw_cursor_at(at, name);
         if cursor.entry().is_some_and(|entry| cursor.tables.is_expired(at.slot, entry)) {
             cursor.remove_expired();
@@ -81,13 +81,13 @@ impl KeyCursor<'_> {
     /// The length of the key's string; 0 if it has none.
     #[inline]
     fn string_len(&self) -> usize {
-        self.entry().and_then(Entry::text).map_or(0, StrRef::len)
+        self.entry().and_then(Entry::as_string).map_or(0, StrRef::len)
     }
 
     /// Sets the value and clears the expiry.
     #[inline]
     pub fn put(&mut self, value: &[u8]) {
-        let version = self.tables.log_context.version;
+        let version = self.tables.log_context.key_version;
         self.put_with_meta(value, KeyMeta { version, expiry: 0 });
     }
 
@@ -100,14 +100,14 @@ impl KeyCursor<'_> {
     /// Sets value and expiry.
     #[inline]
     pub fn put_with_expiry(&mut self, value: &[u8], expiry: u64) {
-        let version = self.tables.log_context.version;
+        let version = self.tables.log_context.key_version;
         self.put_with_meta(value, KeyMeta { version, expiry });
     }
 
     #[inline]
     pub(crate) fn put_with_meta(&mut self, value: &[u8], meta: KeyMeta) {
-        if value.len() > self.name.short_string_max() {
-            return self.put_long_with_meta(LongString::from_bytes(value), meta);
+        if value.len() > self.name.short_string_bytes_max() {
+            return self.put_long_string_with_meta(LongString::from_bytes(value), meta);
         }
         if self.position.is_none() {
             return self.insert(value, meta);
@@ -117,17 +117,17 @@ impl KeyCursor<'_> {
 
     /// Sets the key's string value and expiry. Takes constant time unless the string is short.
     pub fn put_long_string(&mut self, string: LongString, expiry: u64) {
-        let meta = KeyMeta { version: self.tables.log_context.version, expiry };
-        self.put_long_with_meta(string, meta);
+        let meta = KeyMeta { version: self.tables.log_context.key_version, expiry };
+        self.put_long_string_with_meta(string, meta);
     }
 
     #[inline(never)]
-    fn put_long_with_meta(&mut self, string: LongString, meta: KeyMeta) {
-        if string.len() <= self.name.short_string_max() {
+    fn put_long_string_with_meta(&mut self, string: LongString, meta: KeyMeta) {
+        if string.len() <= self.name.short_string_bytes_max() {
             return self.put_with_meta(&StrRef::Long(&string).bytes(), meta);
         }
-        let lazy_free = self.tables.discarded_tables.lazy_free();
-        self.modify_or_create(|entry| entry.set_long(string, meta, lazy_free));
+        let lazy_free = self.tables.discarded_tables.lazy_free_handle();
+        self.modify_or_create(|entry| entry.set_long_string(string, meta, lazy_free));
     }
 
     /// Loads a value from a record of a snapshot or slot transfer.
@@ -135,13 +135,13 @@ impl KeyCursor<'_> {
         if format == ValueFormat::String {
             return self.put_with_meta(value, meta);
         }
-        let lazy_free = self.tables.discarded_tables.lazy_free();
+        let lazy_free = self.tables.discarded_tables.lazy_free_handle();
         self.modify_or_create(|entry| entry.load(format, value, meta, lazy_free));
     }
 
     /// Copies the value of `entry`, shifting field deadlines by `postponed_ms`. O(1) for a large, unshifted value.
-    pub fn put_copy(&mut self, entry: &Entry, postponed_ms: i64, expiry: u64) {
-        match (entry.collection(), entry.as_long()) {
+    pub fn copy_value_from(&mut self, entry: &Entry, postponed_ms: i64, expiry: u64) {
+        match (entry.collection(), entry.as_long_string()) {
             (Some(it), _) => self.put_collection(it.shift_ttls(postponed_ms), expiry),
             (_, Some(string)) => self.put_long_string(string.clone(), expiry),
             _ => self.put_with_expiry(entry.value(), expiry),
@@ -150,7 +150,7 @@ impl KeyCursor<'_> {
 
     /// Sets the key to a collection. An empty one removes it.
     pub fn put_collection(&mut self, collection: Collection<'_>, expiry: u64) {
-        let meta = KeyMeta { version: self.tables.log_context.version, expiry };
+        let meta = KeyMeta { version: self.tables.log_context.key_version, expiry };
         self.store_collection(collection, meta);
     }
 
@@ -158,7 +158,7 @@ impl KeyCursor<'_> {
         if collection.is_empty() {
             return self.remove();
         }
-        let lazy_free = self.tables.discarded_tables.lazy_free();
+        let lazy_free = self.tables.discarded_tables.lazy_free_handle();
         self.modify_or_create(|entry| entry.set_collection(collection, meta, lazy_free));
     }
 
@@ -168,9 +168,9 @@ impl KeyCursor<'_> {
         if let Some(small) = entry.collection().filter(|_| entry.as_large().is_none()) {
             return self.put_collection(small.into_owned(), expiry);
         }
-        let meta = KeyMeta { version: self.tables.log_context.version, expiry };
+        let meta = KeyMeta { version: self.tables.log_context.key_version, expiry };
         self.record_undo(|entry| UndoOp::MetaChanged(entry.meta()));
-        self.change_and_rehash(|entry| entry.set_meta(meta));
+        self.edit_and_update_content_hash(|entry| entry.set_meta(meta));
     }
 
     /// Edits the key's collection, or a new one if the key holds none of this type. Keeps the key's expiry.
@@ -178,11 +178,13 @@ impl KeyCursor<'_> {
         let existing = self.entry().filter(|entry| entry.kind() == Some(kind));
         let mut meta = existing.map(Entry::meta).unwrap_or_default();
         if existing.is_none() || !is_planted(PlantedBug::EditKeepsVersion) {
-            meta.version = self.tables.log_context.version;
+            meta.version = self.tables.log_context.key_version;
         }
         if existing.and_then(Entry::as_large).is_some() {
             let (mut edit, mut result) = (Some(edit), None);
-            self.edit_large(meta.version, &mut |it| result = edit.take().map(|edit| edit(it)));
+            self.edit_large_collection(meta.version, &mut |it| {
+                result = edit.take().map(|edit| edit(it));
+            });
             return result.expect("the edit is called once");
         }
         let mut collection = existing.and_then(Entry::collection).unwrap_or(Collection::new(kind));
@@ -194,19 +196,20 @@ impl KeyCursor<'_> {
     }
 
     /// Edits a large collection in place. Not generic, to avoid a compiled copy for each command.
-    fn edit_large(&mut self, version: u64, edit: &mut dyn FnMut(&mut Collection<'_>)) {
+    fn edit_large_collection(&mut self, version: u64, edit: &mut dyn FnMut(&mut Collection<'_>)) {
         let (hash, is_recorded) = (self.hash, self.needs_undo_record());
         let entry = self.entry().expect("it was found");
         let (before, old_version) = (summarize_entry(entry, hash), entry.meta().version);
-        let now_ms =
-            if before.2.first_field == 0 { 0 } else { self.tables.slot_log_time_ms(self.slot) };
+        let has_ttls = before.2.first_field_deadline != 0;
+        let now_ms = if has_ttls { self.tables.slot_time_at_last_entry_ms(self.slot) } else { 0 };
         let location = (self.slot, self.position.expect("it was found"));
         let log = is_recorded.then(|| self.tables.journal.begin_undo_log(location));
         let entry = self.entry_mut();
         if let Some(log) = log {
             entry.large_collection_mut().expect("it is large").begin_undo_log(log);
         }
-        let mut collection = entry.edit_large().expect("it is large").hide_expired_at(now_ms);
+        let mut collection =
+            entry.edit_large_collection().expect("it is large").hide_expired_at(now_ms);
         edit(&mut collection);
         let (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
         let mut log = entry.large_collection_mut().expect("it is large").take_undo_log();
@@ -217,10 +220,10 @@ impl KeyCursor<'_> {
             self.tables.journal.end_undo_log(location, log);
         }
         if is_changed {
-            if let Some(log) = log {
-                self.record_undo(|_| UndoOp::Edited { undo_log: log, version: old_version });
+            if let Some(undo_log) = log {
+                self.record_undo(|_| UndoOp::CollectionEdited { undo_log, old_version });
             }
-            self.apply_change(|entry, hash| (before, summarize_entry(entry, hash)));
+            self.change_entry_and_totals(|entry, hash| (before, summarize_entry(entry, hash)));
         }
         if is_empty {
             self.remove();
@@ -240,7 +243,7 @@ impl KeyCursor<'_> {
         }
         self.record_undo(|entry| UndoOp::Replaced(entry.clone()));
         let mut was_stream = false;
-        self.change_and_rehash(|entry| {
+        self.edit_and_update_content_hash(|entry| {
             was_stream = is_stream(entry);
             rewrite(entry);
         });
@@ -257,11 +260,11 @@ impl KeyCursor<'_> {
     }
 
     #[inline]
-    fn change_and_rehash(&mut self, rewrite: impl FnOnce(&mut Entry)) {
-        self.apply_change(|entry, hash| {
+    fn edit_and_update_content_hash(&mut self, rewrite: impl FnOnce(&mut Entry)) {
+        self.change_entry_and_totals(|entry, hash| {
             let (before, length) = (summarize_entry(entry, hash), entry.len());
             rewrite(entry);
-            meter::charge_bytes(CHANGE_CPU_COST, length + entry.len());
+            meter::charge_bytes(KEY_CHANGE_CPU_COST, length + entry.len());
             (before, summarize_entry(entry, hash))
         });
     }
@@ -289,16 +292,16 @@ impl KeyCursor<'_> {
 
     /// Appends `tail` to the value and keeps the expiry. An absent key counts as empty.
     pub fn append(&mut self, tail: &[u8]) {
-        let (version, old_len) = (self.tables.log_context.version, self.string_len());
-        if self.needs_long_string(old_len + tail.len()) {
+        let (version, old_len) = (self.tables.log_context.key_version, self.string_len());
+        if self.needs_long_string_encoding(old_len + tail.len()) {
             return self.write_long_string(old_len, tail);
         }
         if self.position.is_none() {
             return self.insert(tail, KeyMeta { version, expiry: 0 });
         }
-        meter::charge_bytes(CHANGE_CPU_COST, tail.len());
-        self.record_undo(|it| UndoOp::Appended { length: old_len, version: it.meta().version });
-        self.apply_change(|entry, hash| {
+        meter::charge_bytes(KEY_CHANGE_CPU_COST, tail.len());
+        self.record_undo(|it| UndoOp::Appended { length: old_len, old_version: it.meta().version });
+        self.change_entry_and_totals(|entry, hash| {
             let (old, deadlines) = (entry.value().len(), entry.deadlines());
             let part = |entry: &Entry| {
                 let end = of_value_suffix(hash, entry.value(), old);
@@ -313,19 +316,19 @@ impl KeyCursor<'_> {
     /// Overwrites the value from offset `at`, padding a shorter value with zeros. Keeps the expiry.
     pub fn write_at(&mut self, at: usize, bytes: &[u8]) {
         let (old_len, end) = (self.string_len(), at + bytes.len());
-        if self.needs_long_string(end) {
+        if self.needs_long_string_encoding(end) {
             return self.write_long_string(at, bytes);
         }
         if end > old_len || self.position.is_none() {
             self.append(&vec![0; end.saturating_sub(old_len)]);
         }
-        let version = self.tables.log_context.version;
-        meter::charge_bytes(CHANGE_CPU_COST, 2 * bytes.len());
+        let version = self.tables.log_context.key_version;
+        meter::charge_bytes(KEY_CHANGE_CPU_COST, 2 * bytes.len());
         self.record_undo(|entry| {
             let bytes = entry.value()[at..end].into();
-            UndoOp::Overwritten { offset: at, bytes, version: entry.meta().version }
+            UndoOp::Overwritten { offset: at, bytes, old_version: entry.meta().version }
         });
-        self.apply_change(|entry, hash| {
+        self.change_entry_and_totals(|entry, hash| {
             let part = |entry: &Entry| {
                 let words = of_value_range(hash, entry.value(), at, end);
                 let partial_hash = words.wrapping_add(entry.meta_hash(hash));
@@ -339,7 +342,7 @@ impl KeyCursor<'_> {
 
     /// Pads the value with zeros to `length` bytes, which must exceed its current length.
     pub fn zero_extend(&mut self, length: usize) {
-        if self.needs_long_string(length) {
+        if self.needs_long_string_encoding(length) {
             self.write_long_string(length, &[]);
         } else {
             self.append(&vec![0; length - self.string_len()]);
@@ -348,31 +351,32 @@ impl KeyCursor<'_> {
 
     /// Returns whether the value needs the long-string representation once it has at least `length` bytes.
     #[inline]
-    fn needs_long_string(&self, length: usize) -> bool {
-        length > self.name.short_string_max() || self.entry().and_then(Entry::as_long).is_some()
+    fn needs_long_string_encoding(&self, length: usize) -> bool {
+        length > self.name.short_string_bytes_max()
+            || self.entry().and_then(Entry::as_long_string).is_some()
     }
 
     #[inline(never)]
     fn write_long_string(&mut self, at: usize, bytes: &[u8]) {
-        let text = self.entry().and_then(Entry::text).unwrap_or_default();
+        let text = self.entry().and_then(Entry::as_string).unwrap_or_default();
         if let StrRef::Short(short) = text {
             let mut string = LongString::from_bytes(short);
             string.write_at(at, bytes);
             return self.put_long_string(string, self.expiry());
         }
         let (version, length, end) =
-            (self.tables.log_context.version, text.len(), at + bytes.len());
-        meter::charge(CHANGE_CPU_COST);
+            (self.tables.log_context.key_version, text.len(), at + bytes.len());
+        meter::charge(KEY_CHANGE_CPU_COST);
         if end >= length {
-            self.record_undo(|entry| UndoOp::Appended { length, version: entry.meta().version });
+            self.record_undo(|it| UndoOp::Appended { length, old_version: it.meta().version });
         }
         if at < length {
             self.record_undo(|entry| {
-                let bytes = entry.text().unwrap_or_default().slice(at..end.min(length)).into();
-                UndoOp::Overwritten { offset: at, bytes, version: entry.meta().version }
+                let bytes = entry.as_string().unwrap_or_default().slice(at..end.min(length)).into();
+                UndoOp::Overwritten { offset: at, bytes, old_version: entry.meta().version }
             });
         }
-        self.apply_change(|entry, hash| {
+        self.change_entry_and_totals(|entry, hash| {
             let before = summarize_entry(entry, hash);
             entry.overwrite(at, bytes, version);
             (before, summarize_entry(entry, hash))
@@ -406,8 +410,8 @@ impl KeyCursor<'_> {
             return;
         }
         let entry = self.entry().expect("the key was found there");
-        meter::charge_bytes(CHANGE_CPU_COST, entry.len());
-        let (EntryMemory { bytes: cost, v3_bytes }, hash, deadlines) =
+        meter::charge_bytes(KEY_CHANGE_CPU_COST, entry.len());
+        let (EntryMemory { bytes: cost, v3_memory_bytes }, hash, deadlines) =
             summarize_entry(entry, self.hash);
         if is_stream(entry) {
             self.record_removed_stream();
@@ -419,12 +423,12 @@ impl KeyCursor<'_> {
         sums.bytes = sums.bytes - cost;
         sums.content_hash = sums.content_hash.wrapping_sub(hash);
         let (records, marks) =
-            (u32::from(self.name.is_internal), u32::from(self.name.is_transient()));
-        sums.record_count -= records;
-        sums.transient_count -= marks;
+            (u32::from(self.name.is_internal), u32::from(self.name.is_transient_record()));
+        sums.internal_count -= records;
+        sums.transient_record_count -= marks;
         let last = table.len();
         if last == 0 {
-            *self.tables.table_option_mut(self.slot) = None;
+            *self.tables.optional_table_mut(self.slot) = None;
         }
         if self.tables.journal.is_open() {
             self.tables.journal.add_removal((self.slot, position), last, before, removed);
@@ -435,25 +439,25 @@ impl KeyCursor<'_> {
         self.notify_change(false);
         if !self.name.is_internal {
             let slot_index = self.slot.position() % PAGE_SLOTS;
-            self.tables.page_mut(self.slot).removal_versions[slot_index] =
-                self.tables.log_context.version;
+            self.tables.page_mut(self.slot).last_key_removal_versions[slot_index] =
+                self.tables.log_context.key_version;
         }
         self.tables.entry_count -= 1;
-        self.tables.record_count -= u64::from(records);
-        self.tables.marker_count -= u64::from(marks);
+        self.tables.internal_count -= u64::from(records);
+        self.tables.transient_record_count -= u64::from(marks);
         self.tables.memory_bytes = self.tables.memory_bytes - cost;
-        self.update_breakdown((cost.actual, deadlines.expiry), (0, 0));
-        self.tables.v3_memory_bytes -= v3_bytes;
+        self.update_memory_breakdown((cost.actual, deadlines.expiry), (0, 0));
+        self.tables.v3_memory_bytes -= v3_memory_bytes;
         self.tables.update_content_hash(hash, 0);
         self.tables.reindex(self.slot, self.name, [Some(deadlines), None]);
         self.tables.index_ttl(self.slot, self.name.is_internal, [deadlines, Deadlines::default()]);
     }
 
-    /// Records the change for keyspace events and cache invalidation. Unserved slots need no invalidation.
+    /// Records the change for keyspace events and, if this group serves the slot, for client cache invalidation.
     #[inline]
     fn notify_change(&mut self, is_new: bool) {
         if self.tables.event_recorder.key_changes.is_some() && !self.name.is_internal {
-            self.push_key_change(is_new);
+            self.record_key_change_event(is_new);
         }
         if let Some(changes) = &mut self.tables.key_changes
             && !self.name.is_internal
@@ -464,7 +468,7 @@ impl KeyCursor<'_> {
     }
 
     #[cold]
-    fn push_key_change(&mut self, is_new: bool) {
+    fn record_key_change_event(&mut self, is_new: bool) {
         let (database, is_removed) = (self.database(), self.position.is_none());
         let changes = self.tables.event_recorder.key_changes.get_or_insert_default();
         let known = changes.last().map(|it| &it.key).filter(|it| ***it == *self.name.key);
@@ -472,10 +476,11 @@ impl KeyCursor<'_> {
         changes.push(KeyChange { database, key, is_new, is_removed });
     }
 
-    /// Records a stream's removal if clients may be blocked on it, that is, if its slot has any transient records.
+    /// Records a stream's removal for the clients that may be blocked on it. Blocked clients are stored as transient
+    /// records, so a slot without any is skipped.
     #[cold]
     fn record_removed_stream(&mut self) {
-        if self.tables.slot_totals(self.slot).0.transient_count > 0 {
+        if self.tables.slot_totals(self.slot).0.transient_record_count > 0 {
             let lost = (self.database(), self.name.key.to_vec());
             self.tables.event_recorder.removed_streams.insert(lost);
         }
@@ -502,7 +507,7 @@ impl KeyCursor<'_> {
     /// Runs `change` on the entry and updates all totals and indexes. `change` returns the entry's memory use, the hash
     /// of its changed part and its expiry times, both before and after.
     #[inline]
-    fn apply_change(
+    fn change_entry_and_totals(
         &mut self,
         change: impl FnOnce(&mut Entry, u64) -> (EntrySummary, EntrySummary),
     ) {
@@ -510,12 +515,14 @@ impl KeyCursor<'_> {
         let table = self.tables.table_mut(self.slot);
         let (entry, sums) = table.entry_mut(position);
         let ((old_cost, old_hash, old), (cost, hash, new)) = change(entry, self.hash);
-        sums.replace(old_cost.bytes, cost.bytes, old_hash, hash);
+        sums.bytes = sums.bytes - old_cost.bytes + cost.bytes;
+        sums.replace_hash(old_hash, hash);
         table.update_deadline(position, self.hash, old.earliest(), new.earliest());
         self.notify_change(false);
         self.tables.memory_bytes = self.tables.memory_bytes - old_cost.bytes + cost.bytes;
-        self.update_breakdown((old_cost.bytes.actual, old.expiry), (cost.bytes.actual, new.expiry));
-        self.tables.v3_memory_bytes += cost.v3_bytes - old_cost.v3_bytes;
+        let (old_bytes, new_bytes) = (old_cost.bytes.actual, cost.bytes.actual);
+        self.update_memory_breakdown((old_bytes, old.expiry), (new_bytes, new.expiry));
+        self.tables.v3_memory_bytes += cost.v3_memory_bytes - old_cost.v3_memory_bytes;
         self.tables.update_content_hash(old_hash, hash);
         self.tables.reindex(self.slot, self.name, [Some(old), Some(new)]);
         self.tables.index_ttl(self.slot, self.name.is_internal, [old, new]);
@@ -523,32 +530,32 @@ impl KeyCursor<'_> {
 
     /// Updates the memory totals of internal records and expiring keys. `old` and `new` are the entry's size and expiry.
     #[inline]
-    fn update_breakdown(&mut self, old: (u64, u64), new: (u64, u64)) {
+    fn update_memory_breakdown(&mut self, old: (u64, u64), new: (u64, u64)) {
         if self.name.is_internal || old.1 | new.1 != 0 {
             let parts = |(cost, expiry)| BytesByCategory::new(self.name.is_internal, cost, expiry);
-            self.tables.breakdown.update_slot(self.slot, parts(old), parts(new));
+            self.tables.memory_breakdown.update_slot(self.slot, parts(old), parts(new));
         }
     }
 
     fn insert(&mut self, value: &[u8], meta: KeyMeta) {
         let mut table = self.tables.table_mut(self.slot);
-        if table.totals().transient_count > 0 && !self.name.is_internal {
+        if table.totals().transient_record_count > 0 && !self.name.is_internal {
             self.tables.remove_watch_mark(self.slot, self.hash);
             table = self.tables.table_mut(self.slot);
         }
         let (before, position) = (table.totals(), table.push(self.name, value, meta));
         let entry = table.entry(position).expect("pushed just now");
-        meter::charge_bytes(CHANGE_CPU_COST, entry.len());
-        let (EntryMemory { bytes: cost, v3_bytes }, hash, deadlines) =
+        meter::charge_bytes(KEY_CHANGE_CPU_COST, entry.len());
+        let (EntryMemory { bytes: cost, v3_memory_bytes }, hash, deadlines) =
             summarize_entry(entry, self.hash);
         let (records, marks) =
-            (u32::from(self.name.is_internal), u32::from(self.name.is_transient()));
+            (u32::from(self.name.is_internal), u32::from(self.name.is_transient_record()));
         self.position = Some(position);
         let sums = table.totals_mut();
         sums.bytes = sums.bytes + cost;
         sums.content_hash = sums.content_hash.wrapping_add(hash);
-        sums.record_count += records;
-        sums.transient_count += marks;
+        sums.internal_count += records;
+        sums.transient_record_count += marks;
         if self.tables.journal.is_open() {
             self.tables.journal.add((self.slot, position), before, UndoOp::Inserted);
         }
@@ -557,11 +564,11 @@ impl KeyCursor<'_> {
         }
         self.notify_change(true);
         self.tables.entry_count += 1;
-        self.tables.record_count += u64::from(records);
-        self.tables.marker_count += u64::from(marks);
+        self.tables.internal_count += u64::from(records);
+        self.tables.transient_record_count += u64::from(marks);
         self.tables.memory_bytes = self.tables.memory_bytes + cost;
-        self.update_breakdown((0, 0), (cost.actual, deadlines.expiry));
-        self.tables.v3_memory_bytes += v3_bytes;
+        self.update_memory_breakdown((0, 0), (cost.actual, deadlines.expiry));
+        self.tables.v3_memory_bytes += v3_memory_bytes;
         self.tables.update_content_hash(0, hash);
         self.tables.reindex(self.slot, self.name, [None, Some(deadlines)]);
         self.tables.index_ttl(self.slot, self.name.is_internal, [Deadlines::default(), deadlines]);
@@ -574,26 +581,27 @@ type EntrySummary = (EntryMemory, u64, Deadlines);
 #[derive(Clone, Copy)]
 struct EntryMemory {
     bytes: MemoryCost,
-    v3_bytes: i64,
+    v3_memory_bytes: i64,
 }
 
 impl EntryMemory {
     #[inline]
     fn new(entry: &Entry) -> Self {
-        Self { bytes: entry_cost(entry), v3_bytes: v3_memory_cost(entry).cast_signed() }
+        let v3_memory_bytes = v3_entry_bytes(entry).cast_signed();
+        Self { bytes: entry_cost(entry), v3_memory_bytes }
     }
 }
 
-/// Returns an entry's memory use, hash and expiry times. The branch lets the compiler omit the handling of large values
-/// from the common path.
+/// Returns an entry's memory use, hash and expiry times. Both branches compute the same thing; they are separate so
+/// that the compiler can leave the code for large values out of the common one.
 #[inline]
 fn summarize_entry(entry: &Entry, hash: u64) -> EntrySummary {
-    if entry.is_large() { summarize_big_value(entry, hash) } else { summarize_inline(entry, hash) }
+    if entry.is_large() { summarize_big_value(entry, hash) } else { summarize_inlined(entry, hash) }
 }
 
 #[inline(never)]
 fn summarize_big_value(entry: &Entry, hash: u64) -> EntrySummary {
-    summarize_inline(entry, hash)
+    summarize_inlined(entry, hash)
 }
 
 #[inline(always)]
@@ -601,7 +609,7 @@ fn summarize_big_value(entry: &Entry, hash: u64) -> EntrySummary {
     clippy::inline_always,
     reason = "`summarize_entry` is to have a copy that knows the kind of entry"
 )]
-fn summarize_inline(entry: &Entry, hash: u64) -> EntrySummary {
+fn summarize_inlined(entry: &Entry, hash: u64) -> EntrySummary {
     (EntryMemory::new(entry), entry.content_hash_seeded(hash), entry.deadlines())
 }
 

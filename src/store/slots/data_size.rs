@@ -11,7 +11,7 @@ use crate::table::{Table, entry_cost};
 
 /// Bytes of clients' keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DataSize {
+pub struct UserDataSize {
     /// The size of all keys with their values.
     pub bytes: u64,
     /// The part of `bytes` in keys that have an expiry.
@@ -24,65 +24,66 @@ pub enum Evictable {
     /// No key may be evicted (`noeviction`).
     None,
     /// Only keys with an expiry may be evicted (the `volatile` policies).
-    Expiring,
+    ExpiringKeys,
     /// Any key may be evicted (the `allkeys` policies).
-    All,
+    AllKeys,
 }
 
-impl DataSize {
+impl UserDataSize {
     /// Returns the bytes of user data that the eviction policy may evict.
-    pub const fn evictable(self, evictable: Evictable) -> u64 {
+    pub const fn evictable_bytes(self, evictable: Evictable) -> u64 {
         match evictable {
             Evictable::None => 0,
-            Evictable::Expiring => self.expiring_bytes,
-            Evictable::All => self.bytes,
+            Evictable::ExpiringKeys => self.expiring_bytes,
+            Evictable::AllKeys => self.bytes,
         }
     }
 
     /// Returns the bytes of user data that the eviction policy may not evict.
-    pub const fn unevictable(self, evictable: Evictable) -> u64 {
-        self.bytes - self.evictable(evictable)
+    pub const fn unevictable_bytes(self, evictable: Evictable) -> u64 {
+        self.bytes - self.evictable_bytes(evictable)
     }
 }
 
 impl Evictable {
     /// Returns which keys `policy` may evict. `None` means `noeviction`.
-    pub const fn from_policy(policy: Option<Policy>) -> Self {
+    pub const fn from_eviction_policy(policy: Option<Policy>) -> Self {
         match policy {
             None => Self::None,
-            Some(Policy { is_volatile: true, .. }) => Self::Expiring,
-            Some(_) => Self::All,
+            Some(Policy { is_volatile: true, .. }) => Self::ExpiringKeys,
+            Some(_) => Self::AllKeys,
         }
     }
 }
 
 impl SlotTables {
     /// Returns the size of the user data in served slots. Takes time linear in the number of migrating slots.
-    pub fn data_size(&self) -> DataSize {
+    pub fn data_size(&self) -> UserDataSize {
         let mut data = self.total_data();
         for (slot, _) in self.ownership.migrating_slots_from(Slot::default()) {
-            let BytesByCategory { internal_records, expiring_keys } = self.breakdown.of_slot(slot);
-            data.bytes -= self.slot_totals(slot).0.bytes.actual - internal_records;
-            data.expiring_bytes -= expiring_keys;
+            let bytes = self.memory_breakdown.of_slot(slot);
+            data.bytes -= self.slot_totals(slot).0.bytes.actual - bytes.internal_records;
+            data.expiring_bytes -= bytes.expiring_keys;
         }
         data
     }
 
-    /// Returns the size of the user data in all slots, in O(1). Commands change it by as much as [`Self::data_size`].
+    /// Returns the size of the user data in all slots, in O(1). Unlike [`Self::data_size`] it includes slots that are
+    /// not served, but a command changes both by the same amount.
     #[inline]
-    pub const fn total_data(&self) -> DataSize {
+    pub const fn total_data(&self) -> UserDataSize {
         let BytesByCategory { internal_records, expiring_keys: expiring_bytes } =
-            self.breakdown.total();
-        DataSize { bytes: self.memory_bytes.actual - internal_records, expiring_bytes }
+            self.memory_breakdown.total();
+        UserDataSize { bytes: self.memory_bytes.actual - internal_records, expiring_bytes }
     }
 
     /// Recomputes [`Self::data_size`] from every entry.
-    pub fn recomputed_data_size(&self) -> DataSize {
+    pub fn recomputed_data_size(&self) -> UserDataSize {
         let tables = self.ownership.served_slots().iter().filter_map(|slot| self.table(slot));
-        let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_record());
-        keys.fold(DataSize::default(), |sum, entry| DataSize {
+        let keys = tables.flat_map(Table::entries).filter(|entry| !entry.is_internal_record());
+        keys.fold(UserDataSize::default(), |sum, entry| UserDataSize {
             bytes: sum.bytes + entry_cost(entry).actual,
-            expiring_bytes: sum.expiring_bytes + BytesByCategory::of(entry).expiring_keys,
+            expiring_bytes: sum.expiring_bytes + BytesByCategory::from_entry(entry).expiring_keys,
         })
     }
 }

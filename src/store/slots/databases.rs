@@ -4,7 +4,7 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 
 use super::tables::SlotTables;
-use crate::indexes::{DB_MAP, DatabaseMap, DatabaseSize};
+use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap, DatabaseSize};
 use crate::table::{Entry, Location, Name};
 
 impl SlotTables {
@@ -16,17 +16,21 @@ impl SlotTables {
 
     /// Translates a client-visible key name into its stored location and name, taking `SWAPDB` into account.
     #[inline]
-    pub(super) fn stored_location<'a>(&self, at: Location, name: Name<'a>) -> (Location, Name<'a>) {
+    pub(super) fn location_after_swapdb<'a>(
+        &self,
+        at: Location,
+        name: Name<'a>,
+    ) -> (Location, Name<'a>) {
         if self.databases.swapdb_slot_count == 0 || name.is_internal {
             return (at, name);
         }
-        let name = self.stored_name(at.slot, name);
+        let name = self.key_name_after_swapdb(at.slot, name);
         (Location { hash: name.hash(), ..at }, name)
     }
 
     /// Translates a client-visible key name into its stored name, taking `SWAPDB` into account.
     #[inline(never)]
-    pub fn stored_name<'a>(&self, slot: Slot, name: Name<'a>) -> Name<'a> {
+    pub fn key_name_after_swapdb<'a>(&self, slot: Slot, name: Name<'a>) -> Name<'a> {
         Name { database: self.database_map(slot).stored_number(name.database), ..name }
     }
 
@@ -39,7 +43,7 @@ impl SlotTables {
         let is_plain = self.databases.swapdb_slot_count == 0
             && !self.databases.sizes_by_slot.contains_key(&slot);
         (0..if is_plain { 1 } else { DATABASES }).filter_map(move |database| {
-            let name = Name { database, ..Name::of_key(key) };
+            let name = Name { database, ..Name::of_user_key(key) };
             Some((database, self.stored_entry_at(Location { slot, hash: name.hash() }, name)?))
         })
     }
@@ -49,7 +53,7 @@ impl SlotTables {
         let Some(table) = self.table(slot) else { return 0 };
         let sizes = self.databases.sizes_by_slot.get(&slot).map_or(&[][..], |sizes| sizes);
         match usize::from(self.database_map(slot).stored_number(database)) {
-            0 => table.len() as u64 - u64::from(table.totals().record_count) - sum_sizes(sizes).0,
+            0 => table.len() as u64 - u64::from(table.totals().internal_count) - sum_sizes(sizes).0,
             stored => sizes.get(stored).map_or(0, |size| size.0),
         }
     }
@@ -62,7 +66,7 @@ impl SlotTables {
         for (slot, table) in Slot::all().filter_map(|slot| Some((slot, self.table(slot)?))) {
             let mut sizes = self.databases.sizes_by_slot.get(&slot).copied().unwrap_or_default();
             let (order, others) = (self.database_map(slot), sum_sizes(&sizes));
-            let records = u64::from(table.totals().record_count);
+            let records = u64::from(table.totals().internal_count);
             let expiring = self.expiries.count_in_slot(slot).saturating_sub(others.1);
             sizes[0] = (table.len() as u64 - records - others.0, expiring);
             for (total, stored) in totals.iter_mut().zip(order.0).skip(1) {
@@ -79,7 +83,7 @@ impl SlotTables {
         self.record_bulk_removal();
         let mut order = self.database_map(slot);
         order.0.swap(one.into(), other.into());
-        let mut record = self.raw_cursor(slot, DB_MAP);
+        let mut record = self.raw_cursor(slot, DATABASE_MAP_RECORD);
         if order == DatabaseMap::IDENTITY {
             record.remove();
         } else {

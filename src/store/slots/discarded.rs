@@ -29,7 +29,7 @@ pub(crate) struct DiscardedTables {
     tables: VecDeque<Table>,
     /// The tree nodes of large collections that are waiting to be freed, and the queues taken over by `append`.
     lazy_free_queue: LazyFreeQueue,
-    inherited_free_queues: Vec<LazyFreeQueue>,
+    adopted_lazy_free_queues: Vec<LazyFreeQueue>,
 }
 
 impl DiscardedTables {
@@ -41,7 +41,7 @@ impl DiscardedTables {
     }
 
     /// Queues `table` for [`Self::free`] even if it is small, for callers that discard many tables at once.
-    pub(crate) fn push_deferred(&mut self, table: Table) {
+    pub(crate) fn queue_for_lazy_free(&mut self, table: Table) {
         if table.len() > 0 {
             self.tables.push_back(table);
         }
@@ -50,23 +50,23 @@ impl DiscardedTables {
     /// Moves the tables and tree nodes that `other` has not freed yet into this queue.
     pub(crate) fn append(&mut self, mut other: Self) {
         self.tables.append(&mut other.tables);
-        self.inherited_free_queues
-            .extend(other.inherited_free_queues.into_iter().chain([other.lazy_free_queue]));
-        self.inherited_free_queues.retain(LazyFreeQueue::is_in_use);
+        self.adopted_lazy_free_queues
+            .extend(other.adopted_lazy_free_queues.into_iter().chain([other.lazy_free_queue]));
+        self.adopted_lazy_free_queues.retain(LazyFreeQueue::is_in_use);
     }
 
     /// Returns the handle through which large collections queue their nodes for freeing.
-    pub(crate) fn lazy_free(&self) -> LazyFreeHandle {
-        self.lazy_free_queue.lazy_free()
+    pub(crate) fn lazy_free_handle(&self) -> LazyFreeHandle {
+        self.lazy_free_queue.lazy_free_handle()
     }
 
-    pub(crate) fn subtree_count(&self) -> usize {
+    pub(crate) fn unfreed_subtree_count(&self) -> usize {
         self.lazy_free_queue.len()
-            + self.inherited_free_queues.iter().map(LazyFreeQueue::len).sum::<usize>()
+            + self.adopted_lazy_free_queues.iter().map(LazyFreeQueue::len).sum::<usize>()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.subtree_count() == 0
+        self.tables.is_empty() && self.unfreed_subtree_count() == 0
     }
 
     /// Frees up to about `keys_max` keys, skipping tables that are still shared. Returns whether more can be freed now.
@@ -86,22 +86,23 @@ impl DiscardedTables {
                 break;
             }
         }
-        let mut queues = self.inherited_free_queues.iter().chain([&self.lazy_free_queue]);
+        let mut queues = self.adopted_lazy_free_queues.iter().chain([&self.lazy_free_queue]);
         let has_nodes = queues.any(|it| it.free(keys_max));
         has_nodes || self.tables.iter().any(|table| !table.is_shared())
     }
 
     /// Frees queued memory in proportion to the running command's CPU cost, so that freeing outpaces allocation.
     #[inline]
-    pub(crate) fn free_by_cpu_used(&mut self) {
+    pub(crate) fn free_proportional_to_cpu(&mut self) {
         if self.lazy_free_queue.len() > 0 || !self.tables.is_empty() {
-            self.free_in_slices(meter::used() / FREE_CPU_COST);
+            self.free_incrementally(meter::used() / FREE_CPU_COST);
         }
     }
 
-    /// Frees up to `count` keys and tree nodes. Tries only the first queued table, since a snapshot may share them all.
+    /// Frees up to `count` keys and tree nodes. Stops at the first table that a snapshot still uses, as the rest may be
+    /// in use too.
     #[cold]
-    fn free_in_slices(&mut self, count: u64) {
+    fn free_incrementally(&mut self, count: u64) {
         let mut left = usize::try_from(count).unwrap_or(usize::MAX);
         while left > 0 {
             let step = left.min(EAGER_FREE_KEYS_MAX);
@@ -128,7 +129,7 @@ mod tests {
     fn table_with_keys(keys: usize) -> Table {
         let mut table = Table::new();
         (0..keys).for_each(|key| {
-            table.push(Name::of_key(&key.to_le_bytes()), b"v", KeyMeta::default());
+            table.push(Name::of_user_key(&key.to_le_bytes()), b"v", KeyMeta::default());
         });
         table
     }

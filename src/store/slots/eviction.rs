@@ -10,15 +10,15 @@ use sunstar_base::eviction::{Eviction, Order};
 use sunstar_base::{Slot, Term};
 
 use super::tables::SlotTables;
-use super::usage::{AccessStat, UsageTracker};
+use super::usage::{KeyAccessStat, UsageTracker};
 use crate::encoding::content_hash;
 use crate::table::{Entry, Location, Name, entry_cost};
 
 /// The fewest keys sampled for an eviction, even of one key. Redis instead keeps a pool of earlier samples.
 const SAMPLES_MIN: usize = 16;
 
-/// The cost of recounting the keys of all slots, expressed as a number of eviction samples.
-const RECOUNT_COST_IN_SAMPLES: u64 = 16_384;
+/// Recounting the keys of all slots costs about as much as sampling this many keys for eviction.
+const KEY_RECOUNT_COST_IN_SAMPLES: u64 = 16_384;
 
 /// The number of random positions tried in a slot before falling back to its expiry index.
 const RANDOM_PICK_TRIES: usize = 4;
@@ -29,7 +29,7 @@ const OVERSAMPLING_FACTOR: usize = 16;
 /// The number of low bits of an eviction rank that break ties.
 const TIE_BREAK_BITS: u32 = 16;
 
-/// The lowest eviction priority of an unprotected key. Protected keys rank lower, so they are evicted last.
+/// The lowest eviction priority of an ordinary key. Keys that commands still need rank lower, and are evicted last.
 pub const EVICTION_RANK_MIN: u64 = 1 << TIE_BREAK_BITS;
 
 /// The goal and limits of one eviction round.
@@ -38,7 +38,7 @@ pub struct EvictionGoal {
     /// The approximate number of bytes to free.
     pub bytes: u64,
     /// The minimum eviction priority (*rank*) that a key needs in order to be evicted. Higher ranks go first.
-    pub rank_min: u64,
+    pub coldness_min: u64,
     /// The maximum number of keys to evict.
     pub keys_max: usize,
 }
@@ -59,7 +59,7 @@ pub struct Victim<'a> {
     /// The key's stored name.
     pub name: Name<'a>,
     /// The key's version when it was chosen. The key is not evicted if it has changed since.
-    pub version: u64,
+    pub key_version: u64,
 }
 
 /// Access tracking for LRU and LFU.
@@ -67,12 +67,12 @@ impl SlotTables {
     /// Tracks key accesses from log time `now_ms` for the given policy and term. `None` disables tracking.
     pub fn set_eviction_policy(&mut self, rule: Option<(Eviction, Term)>, now_ms: u64) {
         self.usage_tracker = rule.map(|(rule, term)| {
-            let kept =
-                self.usage_tracker.take().filter(|tracker| tracker.borrow().is_compatible(rule));
+            let old = self.usage_tracker.take();
+            let kept = old.filter(|tracker| tracker.borrow().matches_eviction_policy(rule));
             let mut boxed =
                 kept.unwrap_or_else(|| Box::new(UsageTracker::new(rule, now_ms).into()));
             let tracker = boxed.get_mut();
-            (tracker.config, tracker.samples_left) = (rule, 0);
+            (tracker.config, tracker.samples_until_recount) = (rule, 0);
             if tracker.term.0 != term {
                 tracker.term = (term, now_ms);
             }
@@ -100,7 +100,7 @@ impl SlotTables {
             self.with_usage_tracker(at, name, |tracker, position, now_ms| {
                 tracker.touch(at.slot, position, now_ms);
                 if self.journal.is_open() {
-                    let stored_hash = self.stored_location(at, name).0.hash;
+                    let stored_hash = self.location_after_swapdb(at, name).0.hash;
                     tracker.protected_keys.record_lookup(at.slot, stored_hash);
                 }
             });
@@ -108,14 +108,14 @@ impl SlotTables {
     }
 
     /// Returns a key's idle time or access frequency, if it is tracked.
-    pub fn key_usage(&self, at: Location, name: Name<'_>) -> Option<AccessStat> {
+    pub fn key_usage(&self, at: Location, name: Name<'_>) -> Option<KeyAccessStat> {
         self.with_usage_tracker(at, name, |tracker, position, now_ms| {
             tracker.get(at.slot, position, now_ms)
         })
     }
 
     /// Sets a key's idle time or access frequency to a value observed elsewhere.
-    pub fn set_key_usage(&self, at: Location, name: Name<'_>, known: AccessStat) {
+    pub fn set_key_usage(&self, at: Location, name: Name<'_>, known: KeyAccessStat) {
         self.with_usage_tracker(at, name, |tracker, position, now_ms| {
             tracker.set(at.slot, position, known, now_ms);
         });
@@ -128,7 +128,8 @@ impl SlotTables {
         name: Name<'_>,
         work: impl FnOnce(&mut UsageTracker, usize, u64) -> T,
     ) -> Option<T> {
-        let (tracker, (at, name)) = (self.usage_tracker.as_ref()?, self.stored_location(at, name));
+        let (tracker, (at, name)) =
+            (self.usage_tracker.as_ref()?, self.location_after_swapdb(at, name));
         let position = self.table(at.slot)?.find(at.hash, name)?;
         Some(work(&mut tracker.borrow_mut(), position, self.read_time_ms()))
     }
@@ -159,7 +160,7 @@ impl SlotTables {
     /// Returns the coldest keys of a random sample at log time `now_ms`, each with its memory cost.
     pub fn choose_victims(
         &self,
-        EvictionGoal { bytes, rank_min, keys_max }: EvictionGoal,
+        EvictionGoal { bytes, coldness_min, keys_max }: EvictionGoal,
         now_ms: u64,
         is_open: IsKeyUnlockedFn<'_>,
     ) -> Vec<(Victim<'_>, u64)> {
@@ -176,24 +177,24 @@ impl SlotTables {
                 }
             }
             let Some(sample) = self.sample_key(&mut tracker, now_ms, is_open) else {
-                if tracker.slot_weights.is_empty() {
+                if tracker.cumulative_evictable_keys.is_empty() {
                     break;
                 }
                 continue;
             };
-            // Protected keys do not count towards the goal, so that they cannot end the search early.
-            if sample.rank >= EVICTION_RANK_MIN || rank_min < EVICTION_RANK_MIN {
+            // Do not count keys that are protected from eviction. Otherwise sampling could stop with too few candidates.
+            if sample.rank >= EVICTION_RANK_MIN || coldness_min < EVICTION_RANK_MIN {
                 sampled_bytes += entry_cost(sample.entry).actual;
             }
             key_count += 1;
-            if sample.rank >> TIE_BREAK_BITS >= rank_min >> TIE_BREAK_BITS {
+            if sample.rank >> TIE_BREAK_BITS >= coldness_min >> TIE_BREAK_BITS {
                 cold_bytes += entry_cost(sample.entry).actual;
                 samples.push(sample);
             }
         }
         let cold = samples.len();
         sort_coldest_first(&mut samples);
-        // In a small group the sample contains duplicates, so scale the victim count to the distinct keys.
+        // With few keys, sampling picks some twice. Reduce the number to evict by the share of such duplicates.
         let count = (key_count * samples.len() / cold.max(1)).div_ceil(each);
         let (mut victims, mut freed) = (Vec::new(), 0);
         for SampledKey { entry, .. } in samples.into_iter().take(count) {
@@ -201,20 +202,22 @@ impl SlotTables {
                 break;
             }
             freed += entry_cost(entry).actual;
-            let victim = Victim { name: entry.name(), version: entry.meta().version };
+            let victim = Victim { name: entry.name(), key_version: entry.meta().version };
             victims.push((victim, entry_cost(entry).actual));
         }
         victims
     }
 
     fn begin_sampling(&self) -> Option<RefMut<'_, UsageTracker>> {
-        self.protect_written_keys();
+        self.protect_writes_from_eviction();
         let mut tracker = self.usage_tracker.as_deref()?.borrow_mut();
-        if tracker.samples_left == 0 {
-            tracker.slot_weights = self.slot_weights(tracker.config.policy.is_volatile);
-            // Recount each slot's keys before too many are replaced, as slots that were last counted empty are not sampled.
-            tracker.samples_left =
-                tracker.slot_weights.last().map_or(0, |it| RECOUNT_COST_IN_SAMPLES.min(it.0 / 2));
+        if tracker.samples_until_recount == 0 {
+            tracker.cumulative_evictable_keys =
+                self.cumulative_evictable_keys(tracker.config.policy.is_volatile);
+            // Sampling picks slots by cached key counts, so it misses slots that were empty. Recount before many keys
+            // change.
+            let keys = tracker.cumulative_evictable_keys.last().map_or(0, |it| it.0);
+            tracker.samples_until_recount = KEY_RECOUNT_COST_IN_SAMPLES.min(keys / 2);
         }
         Some(tracker)
     }
@@ -243,7 +246,7 @@ impl SlotTables {
         };
         let level = match &tracker.protected_keys {
             protected if protected.contains(slot, entry, now_ms) => 0,
-            protected if protected.has_upload(slot, now_ms) => 1,
+            protected if protected.is_chunked_upload_active(slot, now_ms) => 1,
             _ => level.max(2),
         };
         let rank = level << TIE_BREAK_BITS | (chance % EVICTION_RANK_MIN);
@@ -254,12 +257,12 @@ impl SlotTables {
     #[expect(clippy::cast_possible_truncation, reason = "any bits of a random number will do")]
     fn random_evictable_key(&self, tracker: &mut UsageTracker) -> Option<(Slot, usize, &Entry)> {
         let is_volatile = tracker.config.policy.is_volatile;
-        let &(total, _) = tracker.slot_weights.last()?;
+        let &(total, _) = tracker.cumulative_evictable_keys.last()?;
         let drawn = tracker.next_random() % total;
-        let (_, slot) =
-            tracker.slot_weights[tracker.slot_weights.partition_point(|&(end, _)| end <= drawn)];
+        let (_, slot) = tracker.cumulative_evictable_keys
+            [tracker.cumulative_evictable_keys.partition_point(|&(end, _)| end <= drawn)];
         let is_evictable =
-            |entry: &Entry| !entry.is_record() && (!is_volatile || entry.expiry() != 0);
+            |entry: &Entry| !entry.is_internal_record() && (!is_volatile || entry.expiry() != 0);
         let table = self.table(slot).filter(|table| table.len() > 0 && self.serves_slot(slot));
         let found = table.and_then(|table| {
             let at = |position| {
@@ -270,16 +273,16 @@ impl SlotTables {
             tried.or_else(|| at(table.random_expiring_entry(tracker.next_random())?))
         });
         // Finding no key suggests that the per-slot sampling weights are stale, so refresh them sooner.
-        tracker.samples_left =
-            tracker.samples_left.saturating_sub(if found.is_some() { 1 } else { 8 });
+        tracker.samples_until_recount =
+            tracker.samples_until_recount.saturating_sub(if found.is_some() { 1 } else { 8 });
         found
     }
 
-    fn slot_weights(&self, is_volatile: bool) -> Vec<(u64, Slot)> {
+    fn cumulative_evictable_keys(&self, is_volatile: bool) -> Vec<(u64, Slot)> {
         let mut total = 0;
         let weigh = |slot| {
             let table = self.table(slot).filter(|_| self.owns(slot))?;
-            let keys = table.len() as u64 - u64::from(table.totals().record_count);
+            let keys = table.len() as u64 - u64::from(table.totals().internal_count);
             let keys = if is_volatile { keys.min(self.expiries.count_in_slot(slot)) } else { keys };
             total += keys;
             (keys > 0).then_some((total, slot))
@@ -288,9 +291,9 @@ impl SlotTables {
     }
 
     /// Evicts a key unless it has changed since it was chosen. `slot` must be served.
-    pub fn evict(&mut self, slot: Slot, Victim { name, version }: Victim<'_>) {
+    pub fn evict(&mut self, slot: Slot, Victim { name, key_version }: Victim<'_>) {
         let entry = self.table(slot).and_then(|table| table.get(name));
-        if entry.is_some_and(|it| it.meta().version == version && !self.is_expired(slot, it)) {
+        if entry.is_some_and(|it| it.meta().version == key_version && !self.is_expired(slot, it)) {
             self.evicted_count += 1;
             let mut cursor = self.raw_cursor(slot, name);
             cursor.record_event((b'e', "evicted"));

@@ -9,12 +9,12 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::table::{Entry, ExpiryKey, Location, Name};
 
 /// The number of hash fields that count as one key in the budget for removing expired data.
-const FIELDS_PER_BUDGET_KEY: usize = 4;
+const HASH_FIELDS_COUNTED_AS_KEY: usize = 4;
 
 /// Methods that hide expired keys and fields before they are removed.
 impl SlotTables {
-    /// Returns whether an entry has expired. If it has expired only by the current read's clock and not yet by log
-    /// time, this is recorded so that the read's result is discarded.
+    /// Returns whether an entry has expired. A read's clock may be ahead of the log's latest timestamp. If the entry
+    /// expired between the two, this is recorded, so that the read's result is discarded.
     #[inline]
     pub fn is_expired(&self, slot: Slot, entry: &Entry) -> bool {
         let end = entry.effective_expiry();
@@ -30,13 +30,13 @@ impl SlotTables {
         let has_passed =
             due <= self.read_clock.now_ms.get() && !is_planted(PlantedBug::ReadsWhatIsDue);
         if has_passed {
-            self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
+            self.read_clock.expiry_seen_ahead_of_log.update(|seen| seen.max(due));
         }
         has_passed
     }
 
-    /// Returns `hash` with its expired fields hidden. If a field has expired by the read's time but not yet by log
-    /// time, the read must wait for the log. Passing `names` limits that check to the named fields.
+    /// Returns `hash` with its expired fields hidden. If a field expired after the last log entry's timestamp, the read
+    /// must wait for a newer entry before it replies. If `names` is given, only those fields can cause that wait.
     #[cold]
     pub fn hide_expired_fields<'a>(
         &self,
@@ -50,25 +50,27 @@ impl SlotTables {
             let meet = |deadline| _ = deadline != 0 && self.deadline_has_passed(slot, deadline);
             match names {
                 Some(names) => {
-                    names.iter().filter_map(|it| timed.field(it)).for_each(|it| meet(it.deadline));
+                    let fields = names.iter().filter_map(|it| timed.hash_field_even_if_expired(it));
+                    fields.for_each(|it| meet(it.deadline));
                 }
-                None => meet(timed.last_and_next_expiry(self.now_ms(slot))[0].unwrap_or(0)),
+                None => meet(timed.previous_and_next_expiry(self.now_ms(slot))[0].unwrap_or(0)),
             }
         }
-        hash.hide_expired_at(self.slot_log_time_ms(slot))
+        hash.hide_expired_at(self.slot_time_at_last_entry_ms(slot))
     }
 
     /// Returns the number of expired hash fields that are not yet removed. Such expiry changes a key but not its version.
     #[inline]
     pub fn expired_field_count(&self, slot: Slot, entry: &Entry) -> usize {
-        entry.expiring_hash().map_or(0, |hash| hash.count_expired(self.slot_log_time_ms(slot)))
+        let Some(hash) = entry.expiring_hash() else { return 0 };
+        hash.count_expired(self.slot_time_at_last_entry_ms(slot))
     }
 
     /// Returns the latest passed and the earliest future deadline of an entry and its fields.
-    pub fn last_and_next_expiry(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
-        let now_ms = self.slot_log_time_ms(slot);
+    pub fn previous_and_next_expiry(&self, slot: Slot, entry: &Entry) -> [Option<u64>; 2] {
+        let now_ms = self.slot_time_at_last_entry_ms(slot);
         let [last, next] =
-            entry.expiring_hash().map_or([None; 2], |it| it.last_and_next_expiry(now_ms));
+            entry.expiring_hash().map_or([None; 2], |it| it.previous_and_next_expiry(now_ms));
         match entry.expiry() {
             0 => [last, next],
             expiry if expiry <= now_ms => [last.max(Some(expiry)), next],
@@ -78,20 +80,20 @@ impl SlotTables {
 
     /// Returns whether a user key or one of its fields has expired but is not yet removed. A read uses its own time.
     pub fn has_expired_data(&self, slot: Slot, name: Name<'_>) -> bool {
-        self.entry_if_may_expire(slot, name).is_some_and(|entry| {
+        self.entry_if_slot_has_ttls(slot, name).is_some_and(|entry| {
             let deadlines = [entry.expiry(), entry.first_field_deadline()];
             deadlines.iter().any(|deadline| (1..=self.now_ms(slot)).contains(deadline))
         })
     }
 
-    /// Returns a user key's entry, even if expired. Returns `None` early if its slot has no deadlines.
-    pub fn entry_if_may_expire(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
+    /// Returns a key's entry, even if expired. Skips the lookup and returns `None` if nothing in its slot has a TTL.
+    pub fn entry_if_slot_has_ttls(&self, slot: Slot, name: Name<'_>) -> Option<&Entry> {
         let stored = || self.stored_entry_at(Location { slot, hash: name.hash() }, name);
         self.expiries.has_deadline_in(slot).then(stored).flatten()
     }
 
-    /// Returns the slot's time as of the latest log entry's timestamp, even if the running read uses a later time.
-    pub(super) fn slot_log_time_ms(&self, slot: Slot) -> u64 {
+    /// Returns the latest log entry's timestamp plus the slot's clock offset. A running read may use a later time.
+    pub(super) fn slot_time_at_last_entry_ms(&self, slot: Slot) -> u64 {
         self.log_context.now_ms.saturating_add_signed(self.offsets().get(slot))
     }
 }
@@ -118,14 +120,14 @@ impl SlotTables {
             let first = self.first_to_expire().filter(|&(due, ..)| due <= self.log_context.now_ms);
             let Some((_, slot, row)) = first else { return };
             let row = row.or_else(|| self.table(slot)?.first_expiry()).expect("it has a first one");
-            let fields_max = keys_max.saturating_mul(FIELDS_PER_BUDGET_KEY);
+            let fields_max = keys_max.saturating_mul(HASH_FIELDS_COUNTED_AS_KEY);
             let fields = self.remove_by_expiry_key(slot, row, fields_max);
-            keys_max -= fields.div_ceil(FIELDS_PER_BUDGET_KEY).max(1);
+            keys_max -= fields.div_ceil(HASH_FIELDS_COUNTED_AS_KEY).max(1);
         }
     }
 
-    /// Returns the next entry to expire as (log time, slot, sort key), with no sort key if it is the slot's earliest.
-    /// Skips keys of prepared transactions, which must stay unchanged.
+    /// Returns when the next key expires (in log time), its slot, and which key it is; `None` there means the slot's
+    /// earliest. Skips keys locked by prepared transactions, which must stay unchanged.
     fn first_to_expire(&self) -> Option<(u64, Slot, Option<ExpiryKey>)> {
         let mut first: Option<(u64, Slot, Option<ExpiryKey>)> = None;
         for (due, slot) in self.served_slot_deadlines() {
@@ -138,8 +140,8 @@ impl SlotTables {
             {
                 return Some((due, slot, None));
             }
-            let free =
-                self.table(slot)?.first_expiry_where(&|row| !self.is_key_locked_by_txn(slot, row));
+            let table = self.table(slot)?;
+            let free = table.first_matching_expiry(&|row| !self.is_key_locked_by_txn(slot, row));
             let candidate =
                 free.map(|row| (self.offsets().log_time(slot, row.deadline), slot, free));
             first = first.into_iter().chain(candidate).min();
@@ -149,19 +151,19 @@ impl SlotTables {
 
     fn is_key_locked_by_txn(&self, slot: Slot, ExpiryKey { deadline, hash }: ExpiryKey) -> bool {
         let entry = self.table(slot).and_then(|table| table.find_expiring(hash, deadline));
-        entry.filter(|it| !it.is_record()).is_some_and(|entry| {
+        entry.filter(|it| !it.is_internal_record()).is_some_and(|entry| {
             let key = KeyLock::of_key(Location::of_key(entry.key()), LockMode::Shared);
             let mut locks = self.locks.locks_on(slot, LockMode::Exclusive);
-            locks.any(|it| it.kind == LockKind::Prepared && key.is_within(&it.keys))
+            locks.any(|it| it.kind == LockKind::Prepared && key.is_covered_by_any(&it.keys))
         })
     }
 
     fn served_slot_deadlines(&self) -> impl Iterator<Item = (u64, Slot)> {
         let is_open = |slot| {
-            self.serves_or_has_slot_lock(slot)
+            self.is_slot_owned_and_unlocked(slot)
                 || is_planted(PlantedBug::HeldKeysExpire) && self.owns(slot)
         };
-        self.expiries.first_deadlines().filter(move |&(_, slot)| is_open(slot))
+        self.expiries.first_deadline_by_slot().filter(move |&(_, slot)| is_open(slot))
     }
 
     /// Removes the expired keys with the deadline and name hash in `row`. If only some fields of a hash have expired,

@@ -36,7 +36,7 @@ pub(super) struct UndoJournal {
     /// The key counts, hash and memory use to restore on undo. `None` while no changes are being recorded.
     pub(super) initial_totals: Option<SavedTotals>,
     pub(super) records: Vec<UndoRecord>,
-    /// The slot and current position of each entry that is new or fully saved, and so needs no more undo records.
+    /// The keys, by slot and table position, that the journal can already restore fully, whatever changes follow.
     pub(super) saved_entries: Set<(Slot, usize)>,
     /// For each edited large collection, by slot and position, the elements whose old values are saved for undo.
     saved_items: Map<(Slot, usize), SavedItemKeys>,
@@ -44,7 +44,7 @@ pub(super) struct UndoJournal {
     pub(super) spare_undo_log: Option<Box<UndoLog>>,
     /// The memory estimate of the undo records, which depends only on their content.
     pub(super) bytes: u64,
-    /// The cluster version rules of the current call, which select the memory accounting.
+    /// The behaviour of the cluster version that the command runs under, which decides how memory use is counted.
     pub(super) rules: Rules,
 }
 
@@ -70,9 +70,9 @@ pub(super) enum UndoOp {
     Replaced(Entry),
     Removed(Entry),
     MetaChanged(KeyMeta),
-    Appended { length: usize, version: u64 },
-    Overwritten { offset: usize, bytes: Box<[u8]>, version: u64 },
-    Edited { undo_log: Box<UndoLog>, version: u64 },
+    Appended { length: usize, old_version: u64 },
+    Overwritten { offset: usize, bytes: Box<[u8]>, old_version: u64 },
+    CollectionEdited { undo_log: Box<UndoLog>, old_version: u64 },
     SlotCleared(Box<ClearedSlot>),
     ClockOffset(i64),
 }
@@ -81,7 +81,7 @@ pub(super) struct ClearedSlot {
     pub(super) table: Table,
     pub(super) expiries: SlotExpiries,
     pub(super) database_sizes: Option<Box<DatabaseSizes>>,
-    pub(super) breakdown: BytesByCategory,
+    pub(super) bytes_by_category: BytesByCategory,
 }
 
 impl UndoJournal {
@@ -100,7 +100,8 @@ impl UndoJournal {
     pub(super) fn begin_undo_log(&mut self, location: (Slot, usize)) -> Box<UndoLog> {
         let copied =
             if self.saved_items.is_empty() { None } else { self.saved_items.remove(&location) };
-        UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, self.spare_undo_log.take())
+        let spare = self.spare_undo_log.take();
+        UndoLog::new(self.bytes, copied.unwrap_or_default(), self.rules, spare)
     }
 
     /// Remembers which elements' old values `log` has saved, so later edits of the collection need not save them again.
@@ -112,7 +113,7 @@ impl UndoJournal {
         }
     }
 
-    /// Forgets which keys already have undo records, so that later changes can be undone without those records.
+    /// Makes the next change to each key save its old value again, as is needed to roll back to a new savepoint.
     #[inline]
     pub(super) fn forget_saved_entries(&mut self) {
         self.saved_entries.clear();
@@ -128,11 +129,12 @@ impl UndoJournal {
         old_totals: TableTotals,
         operation: UndoOp,
     ) {
+        let rules = self.rules;
         let saved_bytes = match &operation {
-            UndoOp::Replaced(entry) | UndoOp::Removed(entry) => entry_cost(entry).under(self.rules),
+            UndoOp::Replaced(entry) | UndoOp::Removed(entry) => entry_cost(entry).bytes_for(rules),
             UndoOp::Overwritten { bytes, .. } => bytes.len() as u64,
-            UndoOp::Edited { undo_log, .. } => undo_log.bytes(),
-            UndoOp::SlotCleared(_) => old_totals.bytes.under(self.rules),
+            UndoOp::CollectionEdited { undo_log, .. } => undo_log.bytes(),
+            UndoOp::SlotCleared(_) => old_totals.bytes.bytes_for(rules),
             UndoOp::Inserted
             | UndoOp::MetaChanged(_)
             | UndoOp::Appended { .. }

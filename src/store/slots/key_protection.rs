@@ -2,7 +2,7 @@
 
 use sunstar_base::Slot;
 
-use super::log_context::LogContext;
+use super::log_context::LogEntryContext;
 use super::tables::SlotTables;
 use crate::table::{Entry, entry_cost};
 
@@ -18,38 +18,40 @@ impl SlotTables {
     }
 
     /// Protects from eviction the keys of a call that was just undone for lack of memory and will be retried.
-    pub fn protect_call_keys(&self) {
+    pub fn protect_keys_until_retry(&self) {
         if let Some(tracker) = &self.usage_tracker {
-            tracker.borrow_mut().protected_keys.add_call_keys(self.read_time_ms());
+            tracker.borrow_mut().protected_keys.protect_looked_up_keys(self.read_time_ms());
         }
     }
 
-    /// Records a chunked upload to `slot`. Other slots are evicted first, but a whole slot cannot be protected.
-    pub fn record_upload(&self, slot: Slot) {
+    /// Records that a large command is being uploaded to `slot`. Its keys are not known yet, so eviction prefers other
+    /// slots, but may still evict from this one.
+    pub fn record_chunked_upload(&self, slot: Slot) {
         if let Some(tracker) = &self.usage_tracker {
-            tracker.borrow_mut().protected_keys.record_upload(slot, self.read_time_ms());
+            tracker.borrow_mut().protected_keys.record_chunked_upload(slot, self.read_time_ms());
         }
     }
 
-    /// Protects from eviction a key that a cross-group call reads before locking it.
-    pub fn protect_key(&self, slot: Slot, key: &[u8]) {
+    /// Keeps `key` from being evicted, because a cross-group transaction has read it but has not locked it yet.
+    pub fn protect_key_from_eviction(&self, slot: Slot, key: &[u8]) {
         let Some(tracker) = &self.usage_tracker else { return };
         for (_, entry) in self.find_in_dbs(slot, key) {
             tracker.borrow_mut().protected_keys.add(slot, entry.hash(), self.read_time_ms());
         }
     }
 
-    /// Protects from eviction the keys written by the last log entry, unless a recent entry added more data.
+    /// Protects the keys that the last log entry wrote from eviction, unless a larger recent write has that protection.
     #[inline]
-    pub fn protect_written_keys(&self) {
+    pub fn protect_writes_from_eviction(&self) {
         if let Some(uses) = &self.usage_tracker {
-            let LogContext { version, now_ms, .. } = self.log_context;
-            uses.borrow_mut().protected_keys.record_write(version, self.total_data().bytes, now_ms);
+            let LogEntryContext { key_version, now_ms, .. } = self.log_context;
+            let bytes = self.total_data().bytes;
+            uses.borrow_mut().protected_keys.record_write(key_version, bytes, now_ms);
         }
     }
 
     /// Returns the size of the otherwise evictable keys that are individually protected at log time `now_ms`.
-    pub fn protected_bytes(&self, now_ms: u64) -> u64 {
+    pub fn eviction_protected_bytes(&self, now_ms: u64) -> u64 {
         let Some(tracker) = &self.usage_tracker else { return 0 };
         let mut tracker = tracker.borrow_mut();
         let is_volatile = tracker.config.policy.is_volatile;

@@ -22,7 +22,7 @@ impl SlotTables {
         self.locks.count(LockKind::QueuedCommand) | self.locks.count(LockKind::QueuedLock) != 0
     }
 
-    /// Returns the active locks that have keys or their record in `slot`.
+    /// Returns the active locks that cover a key in `slot`, or that are themselves stored in `slot`.
     #[inline]
     pub fn locks_on(&self, slot: Slot) -> impl Iterator<Item = &Lock> {
         self.conflicting_locks(slot, LockMode::Exclusive)
@@ -32,18 +32,18 @@ impl SlotTables {
     #[inline]
     pub fn conflicting_locks(&self, slot: Slot, mode: LockMode) -> impl Iterator<Item = &Lock> {
         let locks = self.locks.locks_on(slot, mode);
-        locks.filter(|lock| self.is_lock_active(lock.record_slot, lock.expiry))
+        locks.filter(|lock| self.is_lock_active(lock.stored_in_slot, lock.expiry))
     }
 
     /// Returns the active locks on `slot` that have the given kind and owner.
     pub fn locks_of(&self, slot: Slot, kind: LockKind, owner: u64) -> impl Iterator<Item = &Lock> {
         let locks = self.locks.owned_by(slot, kind, owner);
-        locks.filter(|lock| self.is_lock_active(lock.record_slot, lock.expiry))
+        locks.filter(|lock| self.is_lock_active(lock.stored_in_slot, lock.expiry))
     }
 
     /// Returns all locks in the slots that this group serves.
     pub fn locks(&self) -> impl Iterator<Item = &Lock> {
-        self.locks.all().filter(|lock| self.is_lock_active(lock.record_slot, lock.expiry))
+        self.locks.all().filter(|lock| self.is_lock_active(lock.stored_in_slot, lock.expiry))
     }
 
     /// Returns all lock queue entries, including those of slots that are migrating away.
@@ -53,17 +53,17 @@ impl SlotTables {
 
     /// Returns whether a lock may have been released, or a slot handed over, since this method was last called.
     pub fn take_lock_changes(&mut self) -> bool {
-        std::mem::take(&mut self.locks.may_have_released)
+        std::mem::take(&mut self.locks.may_have_unblocked_waiters)
     }
 
     /// Returns the internal record that stores `lock`.
     pub fn lock_record(&self, lock: &Lock) -> Option<&Entry> {
-        self.live_entry(lock.record_slot, Name::of_record(&lock.name))
+        self.live_entry(lock.stored_in_slot, Name::of_internal_record(&lock.name))
     }
 
     /// The milliseconds that are left of a lock's lease.
     #[inline]
     pub fn remaining_lease_ms(&self, lock: &Lock) -> u64 {
-        lock.expiry.saturating_sub(self.now_ms(lock.record_slot))
+        lock.expiry.saturating_sub(self.now_ms(lock.stored_in_slot))
     }
 }

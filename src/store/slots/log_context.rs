@@ -3,22 +3,22 @@
 use sunstar_base::Rules;
 use sunstar_base::limits::{KEY_MAX, LONG_KEY_MAX, LONG_VALUE_MAX, VALUE_MAX};
 
-/// The key version, time and cluster version rules of the log entry being applied.
+/// What the log entry being applied determines: the version given to written keys, the time, and the feature set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogContext {
+pub struct LogEntryContext {
     /// The version assigned to keys that the current log entry changes.
-    pub version: u64,
+    pub key_version: u64,
     /// The latest log timestamp, in milliseconds since the Unix epoch. Keys that expire at or before it are hidden.
     pub now_ms: u64,
     /// The offset in milliseconds from `now_ms`, which comes from log entries' timestamps, to the wall-clock time.
-    pub wall_offset_ms: i64,
+    pub log_to_wall_ms: i64,
     /// The cluster version rules of the current log entry.
     pub rules: Rules,
     /// Identifies the group and the term of the current log entry.
-    pub leader_term_id: u64,
+    pub group_and_term_id: u64,
 }
 
-impl LogContext {
+impl LogEntryContext {
     /// Returns whether the cluster version lets `WATCH` detect that an absent key was created and deleted again.
     #[inline]
     pub const fn has_watch_marks(self) -> bool {

@@ -26,16 +26,18 @@ mod usage;
 mod watch_marks;
 
 pub use self::cursor::KeyCursor;
-pub use self::data_size::{DataSize, Evictable};
+pub use self::data_size::{Evictable, UserDataSize};
 pub use self::eviction::{EVICTION_RANK_MIN, EvictionGoal, Victim};
-pub use self::log_context::LogContext;
-pub use self::ownership::{ImportProgress, Ownership, SlotCounts, SlotState, hash_of_state};
+pub use self::log_context::LogEntryContext;
+pub use self::ownership::{
+    ImportProgress, Ownership, SlotCountsByState, SlotState, hash_slot_state,
+};
 pub use self::page::{PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage};
-pub use self::prefetch::{AccessKind, PREFETCH_BATCH, prefetch_calls, prefetch_keys};
-pub use self::reclaimer::Reclaimer;
+pub use self::prefetch::{AccessKind, PREFETCH_BATCH, prefetch_keys, prefetch_keys_of_calls};
+pub use self::reclaimer::TableFreeQueue;
 pub(crate) use self::retained_memory::unshared_bytes;
-pub use self::retained_memory::{RetainedMemory, SNAPSHOT_PAGE_COUNT};
-pub use self::tables::{HasTables, SlotTables};
+pub use self::retained_memory::{SNAPSHOT_PAGE_COUNT, SnapshotRetainedMemory};
+pub use self::tables::{HasSlotTables, SlotTables};
 pub use self::undo::Savepoint;
-pub use self::usage::AccessStat;
+pub use self::usage::KeyAccessStat;
 pub use self::watch_marks::WatchMark;

@@ -1,7 +1,7 @@
 //! Slot ownership: which slots a group serves, and the migration state of the others.
 //!
 //! ```text
-//!              begin_import             serve_slot          freeze_slot
+//!              begin_import        serve_imported_slot      freeze_slot
 //!     Absent ───────────────▶ Arriving ────────────▶ Served ────────────▶ Frozen
 //!      │ ▲                       │ restart_import     ▲ ▲───── thaw_slot ────┤
 //!      │ └───────────────────────┴──────────────── drop_slot ────────────────┘
@@ -30,37 +30,37 @@ pub enum SlotState {
     /// The slot is being handed to another group. Its data is complete and no longer changes.
     Frozen {
         /// The index of the log entry that froze the slot, which identifies this freeze.
-        log_index: Index,
+        frozen_at_index: Index,
     },
     /// The slot is migrating into this group, and its data may be incomplete.
     Arriving(ImportProgress),
 }
 
-/// The progress of an incoming slot migration. [`SlotPieces`](crate::transfer::SlotPieces) describes the rounds.
+/// The progress of an incoming slot migration. [`SlotChunkProducer`](crate::transfer::SlotChunkProducer) describes the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportProgress {
     /// The log index that started, and identifies, this migration. Chunks for another migration are rejected.
     pub id: Index,
-    /// The sequence number of the next expected chunk. It does not restart with each incremental copy of the slot.
+    /// The sequence number of the next expected chunk. It keeps counting across all rounds of copying the slot.
     pub next: u64,
     /// The content hash that the slot must have after the current transfer round.
     pub hash: u64,
     /// Whether the arriving copy is the final one, which the source exported after freezing the slot.
     pub is_final: bool,
     /// Whether all chunks of the current full or incremental copy have arrived. Also true before the first copy.
-    pub round_done: bool,
+    pub is_round_done: bool,
 }
 
 impl ImportProgress {
     /// Creates the state of a migration that has received nothing yet.
     pub const fn new(id: Index) -> Self {
-        Self { id, next: 0, hash: 0, is_final: false, round_done: true }
+        Self { id, next: 0, hash: 0, is_final: false, is_round_done: true }
     }
 }
 
 /// The number of slots in each ownership state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlotCounts {
+pub struct SlotCountsByState {
     /// The number of slots that accept reads and writes.
     pub served: u32,
     /// The number of slots frozen for handover and not yet dropped.
@@ -84,13 +84,13 @@ impl Ownership {
     /// Creates a state in which exactly the slots in `served_slots` are served.
     pub fn new(served_slots: &SlotSet) -> Self {
         let (served_slots, migrating_slots) = (served_slots.clone(), BTreeMap::new());
-        let hash = served_slots.iter().map(|slot| hash_of_state(slot, SlotState::Served));
+        let hash = served_slots.iter().map(|slot| hash_slot_state(slot, SlotState::Served));
         let hash = hash.fold(0, u64::wrapping_add);
         Self { served_slots, migrating_slots, hash }
     }
 
     /// Creates a state that serves all slots, without computing its hash. For scratch tables.
-    pub(super) fn all_served_unhashed() -> Self {
+    pub(super) fn serving_all_without_hash() -> Self {
         Self { served_slots: SlotSet::full(), migrating_slots: BTreeMap::new(), hash: 0 }
     }
 
@@ -110,8 +110,8 @@ impl Ownership {
 
     /// Sets the ownership state of `slot`.
     pub fn set(&mut self, slot: Slot, state: SlotState) {
-        let old = hash_of_state(slot, self.state(slot));
-        self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_of_state(slot, state));
+        let old = hash_slot_state(slot, self.state(slot));
+        self.hash = self.hash.wrapping_sub(old).wrapping_add(hash_slot_state(slot, state));
         self.served_slots.remove(slot);
         self.migrating_slots.remove(&slot);
         match state {
@@ -124,12 +124,12 @@ impl Ownership {
     }
 
     /// Returns the number of slots in each state.
-    pub fn counts(&self) -> SlotCounts {
+    pub fn counts(&self) -> SlotCountsByState {
         let frozen =
             self.migrating_slots.values().filter(|state| matches!(state, SlotState::Frozen { .. }));
         let frozen = u32::try_from(frozen.count()).expect("there are SLOT_COUNT slots");
         let moving = u32::try_from(self.migrating_slots.len()).expect("there are SLOT_COUNT slots");
-        SlotCounts { served: self.served_count(), frozen, arriving: moving - frozen }
+        SlotCountsByState { served: self.served_count(), frozen, arriving: moving - frozen }
     }
 
     /// The slots that are served.
@@ -165,18 +165,18 @@ impl Ownership {
     pub fn recomputed_hash(&self) -> u64 {
         let served = self.served_slots.iter().map(|slot| (slot, SlotState::Served));
         let all = served.chain(self.migrating_slots_from(Slot::default()));
-        all.map(|(slot, state)| hash_of_state(slot, state)).fold(0, u64::wrapping_add)
+        all.map(|(slot, state)| hash_slot_state(slot, state)).fold(0, u64::wrapping_add)
     }
 }
 
 /// Returns one slot state's contribution to the ownership hash.
-pub fn hash_of_state(slot: Slot, state: SlotState) -> u64 {
+pub fn hash_slot_state(slot: Slot, state: SlotState) -> u64 {
     let words = match state {
         SlotState::Absent => return 0,
         SlotState::Served => [1, 0, 0, 0],
-        SlotState::Frozen { log_index } => [2, log_index.0, 0, 0],
-        SlotState::Arriving(ImportProgress { id, next, hash, is_final, round_done }) => {
-            let code = 3 | u64::from(is_final) << 8 | u64::from(round_done) << 9;
+        SlotState::Frozen { frozen_at_index } => [2, frozen_at_index.0, 0, 0],
+        SlotState::Arriving(ImportProgress { id, next, hash, is_final, is_round_done }) => {
+            let code = 3 | u64::from(is_final) << 8 | u64::from(is_round_done) << 9;
             [code, id.0, next, hash]
         }
     };
@@ -198,14 +198,14 @@ mod tests {
         let states = [
             SlotState::Absent,
             SlotState::Served,
-            SlotState::Frozen { log_index: Index(4) },
-            SlotState::Frozen { log_index: Index(5) },
+            SlotState::Frozen { frozen_at_index: Index(4) },
+            SlotState::Frozen { frozen_at_index: Index(5) },
             SlotState::Arriving(import),
             SlotState::Arriving(ImportProgress { id: Index(5), ..import }),
             SlotState::Arriving(ImportProgress { next: 1, ..import }),
             SlotState::Arriving(ImportProgress { hash: 1, ..import }),
             SlotState::Arriving(ImportProgress { is_final: true, ..import }),
-            SlotState::Arriving(ImportProgress { round_done: false, ..import }),
+            SlotState::Arriving(ImportProgress { is_round_done: false, ..import }),
         ];
         let mut seen = std::collections::BTreeSet::new();
         for number in [7, 16_383] {
@@ -215,7 +215,7 @@ mod tests {
                 assert_eq!(ownership.serves(slot(number)), state == SlotState::Served);
                 assert_eq!(ownership.hash(), ownership.recomputed_hash(), "{state:?}");
                 seen.insert(ownership.hash());
-                let SlotCounts { served, frozen, arriving } = ownership.counts();
+                let SlotCountsByState { served, frozen, arriving } = ownership.counts();
                 let present = u32::from(state != SlotState::Absent);
                 assert_eq!(served + frozen + arriving, 2 + present);
             }

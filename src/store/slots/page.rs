@@ -20,12 +20,12 @@ pub type Pages = Vec<Option<Rc<SlotPage>>>;
 pub struct SlotPage {
     pub(super) tables: [Option<Table>; PAGE_SLOTS],
     /// For each slot, the version of the last log entry that removed one of its keys. Not replicated.
-    pub(super) removal_versions: [u64; PAGE_SLOTS],
+    pub(super) last_key_removal_versions: [u64; PAGE_SLOTS],
 }
 
 impl SlotPage {
     pub(super) const EMPTY: Self =
-        Self { tables: [const { None }; PAGE_SLOTS], removal_versions: [0; PAGE_SLOTS] };
+        Self { tables: [const { None }; PAGE_SLOTS], last_key_removal_versions: [0; PAGE_SLOTS] };
 
     /// Returns the entry at `position` in the table of this page's `index`th slot.
     #[inline]

@@ -15,7 +15,7 @@ use sunstar_base::Slot;
 
 use super::page::PAGE_SLOTS;
 use super::tables::SlotTables;
-use crate::collection::{Kind, Large};
+use crate::collection::{Kind, LargeCollection};
 use crate::table::{Entry, Location, leading_arguments};
 use crate::tree::TreeSearch;
 
@@ -26,7 +26,7 @@ pub const PREFETCH_BATCH: usize = 16;
 const CACHE_LINE_BYTES: usize = 64;
 const PREFETCH_LINES: usize = 3;
 
-/// Collections with at most this many elements stay cached while in use, so their elements are not prefetched.
+/// A collection of up to this many elements stays in the CPU cache while in use, so it needs no prefetching.
 const CACHED_ELEMENTS_MAX: usize = 8 << 10;
 
 /// The longest element name that is prefetched. Hashing a longer name costs more than the cache miss.
@@ -46,13 +46,13 @@ pub enum AccessKind {
 /// Each level is read in its own tight loop, so that all its loads fit in the CPU's out-of-order window.
 #[inline]
 pub fn prefetch_keys(tables: &SlotTables, keys: &[Location], access: AccessKind) {
-    prefetch_calls(tables, keys, access, &|_| &[]);
+    prefetch_keys_of_calls(tables, keys, access, &|_| &[]);
 }
 
 /// Prefetches the keys of the calls that `call_at` returns by position. For a very large collection, also prefetches
 /// the element that the call probably accesses.
 #[inline]
-pub fn prefetch_calls<'c>(
+pub fn prefetch_keys_of_calls<'c>(
     tables: &SlotTables,
     keys: &[Location],
     access: AccessKind,
@@ -63,7 +63,7 @@ pub fn prefetch_calls<'c>(
         *found = tables.table(at.slot).map(|table| (table, at.hash));
     }
     prefetch_each(&found, |(table, _)| {
-        table.len() ^ usize::from(table.totals().transient_count > 0)
+        table.len() ^ usize::from(table.totals().transient_record_count > 0)
     });
     if access == AccessKind::Write {
         black_box(keys.iter().fold(0, |sum, at| sum ^ tables.prefetch_slot_meta(at.slot)));
@@ -81,8 +81,8 @@ pub fn prefetch_calls<'c>(
 
     let large = entries.map(|it| it?.as_large());
     if large.iter().any(Option::is_some) {
-        prefetch_each(&large, Large::len);
-        load_cache_lines(&large.map(|it| it?.single_block_bytes()));
+        prefetch_each(&large, LargeCollection::len);
+        load_cache_lines(&large.map(|it| it?.contents_if_single_block()));
         prefetch_elements(&entries, access, call_at);
     }
 }
@@ -94,16 +94,18 @@ fn prefetch_elements<'c>(
     call_at: &dyn Fn(usize) -> &'c [u8],
 ) {
     let guesses: [_; PREFETCH_BATCH] =
-        array::from_fn(|at| GuessedElement::from_call(entries[at]?, call_at(at)));
-    let mut by_name = guesses.map(|it| it?.collection.search_for(it?.name));
+        array::from_fn(|at| ElementToPrefetch::from_call(entries[at]?, call_at(at)));
+    let mut by_name = guesses.map(|it| it?.collection.search_for_element(it?.name));
     prefetch_tree_paths(&mut by_name);
-    if access == AccessKind::Write && guesses.iter().flatten().any(|it| it.score.is_some()) {
+    let has_scores = || guesses.iter().flatten().any(|it| it.likely_new_score.is_some());
+    if access == AccessKind::Write && has_scores() {
         // A new score moves the member from one leaf of the index to another.
         let mut by_score = [None; 2 * PREFETCH_BATCH];
         for (both, (guess, found)) in by_score.chunks_mut(2).zip(guesses.iter().zip(by_name)) {
-            let Some(GuessedElement { collection, name, score: Some(score) }) = *guess else {
+            let Some(ElementToPrefetch { collection, name, likely_new_score }) = *guess else {
                 continue;
             };
+            let Some(score) = likely_new_score else { continue };
             let member = found.and_then(TreeSearch::item);
             both[0] = member.and_then(|item| collection.search_score_index(item));
             both[1] = collection.search_for_score(score, name);
@@ -122,14 +124,14 @@ fn prefetch_tree_paths(searches: &mut [Option<TreeSearch<'_>>]) {
 }
 
 #[derive(Clone, Copy)]
-struct GuessedElement<'a> {
-    collection: &'a Large,
+struct ElementToPrefetch<'a> {
+    collection: &'a LargeCollection,
     name: &'a [u8],
     /// For a sorted set, the numeric argument before the member, which is probably its new score.
-    score: Option<f64>,
+    likely_new_score: Option<f64>,
 }
 
-impl<'a> GuessedElement<'a> {
+impl<'a> ElementToPrefetch<'a> {
     fn from_call(entry: &'a Entry, call: &'a [u8]) -> Option<Self> {
         let collection =
             entry.as_large().filter(|collection| collection.len() > CACHED_ELEMENTS_MAX)?;
@@ -143,8 +145,8 @@ impl<'a> GuessedElement<'a> {
             }
             Kind::List | Kind::Stream => return None,
         };
-        let score = before.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
-        Some(Self { collection, name, score })
+        let likely_new_score = before.and_then(|text| str::from_utf8(text).ok()?.parse().ok());
+        Some(Self { collection, name, likely_new_score })
     }
 }
 
@@ -152,12 +154,12 @@ impl SlotTables {
     /// Prefetches the metadata that a write to `slot` uses into the CPU cache. The returned number is meaningless.
     #[inline]
     fn prefetch_slot_meta(&self, slot: Slot) -> usize {
-        let page = self.pages[slot.position() / PAGE_SLOTS].as_ref();
+        let page = self.slot_table_pages[slot.position() / PAGE_SLOTS].as_ref();
         page.map_or(0, Rc::strong_count) ^ usize::from(self.expiries.has_deadline_in(slot))
     }
 }
 
-/// Loads one word of each item into the CPU cache. Compares no keys, as a branch would stall on the load.
+/// Reads one word of each item to pull it into the CPU cache. It never branches on the data, so the loads overlap.
 #[inline]
 fn prefetch_each<T: Copy>(all: &[Option<T>; PREFETCH_BATCH], word: impl Fn(T) -> usize) {
     black_box(all.iter().flatten().fold(0, |sum, &it| sum ^ word(it)));
@@ -167,8 +169,7 @@ fn prefetch_each<T: Copy>(all: &[Option<T>; PREFETCH_BATCH], word: impl Fn(T) ->
 fn load_cache_lines(all: &[Option<&[u8]>; PREFETCH_BATCH]) {
     prefetch_each(all, |bytes| {
         let Some(last) = bytes.len().checked_sub(1) else { return 0 };
-        (0..PREFETCH_LINES)
-            .fold(bytes[last], |sum, line| sum ^ bytes[last.min(line * CACHE_LINE_BYTES)])
-            .into()
+        let lines = (0..PREFETCH_LINES).map(|line| bytes[last.min(line * CACHE_LINE_BYTES)]);
+        lines.fold(bytes[last], |sum, byte| sum ^ byte).into()
     });
 }

@@ -1,4 +1,5 @@
-//! Which slots are locked as a whole, and so are not served: by a transaction on the whole keyspace, or under cluster version 4.
+//! Tracks the slots that are locked entirely, and so are not served. Only transactions on the whole keyspace, and those
+//! of cluster version 4, lock entire slots.
 
 use std::ops::RangeInclusive;
 
@@ -6,21 +7,21 @@ use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::tables::SlotTables;
 use crate::indexes::LockKind;
-use crate::table::records::PREPARE;
+use crate::table::records::PREPARE_RECORD;
 use crate::table::{Entry, Name};
 
 impl SlotTables {
     /// Whether a transaction or a pipeline has locked the whole slot.
     #[inline]
     pub fn is_slot_locked(&self, slot: Slot) -> bool {
-        self.has_locked_slots() && self.lock_blocks_slot(slot)
+        self.has_locked_slots() && self.is_slot_blocked_by_lock(slot)
     }
 
-    /// Returns whether a lock blocks `slot`. A pipeline that holds the slot's lock is exempt, even from range locks,
-    /// because those wait for the pipeline.
+    /// Whether a lock keeps the running command out of `slot`. It does not if the command's own pipeline has locked the
+    /// slot, even if a transaction locks a range around it: that transaction waits for the pipeline.
     #[inline(never)]
-    fn lock_blocks_slot(&self, slot: Slot) -> bool {
-        self.accessible_locked_slot() != Some(slot)
+    fn is_slot_blocked_by_lock(&self, slot: Slot) -> bool {
+        self.slot_locked_by_caller() != Some(slot)
             && (self.prepared_txns.is_slot_prepared(slot) || self.has_slot_lock(slot))
     }
 
@@ -46,20 +47,20 @@ impl SlotTables {
             || self.slot_locks.has_locks()
                 && (slots.start().number()..=slots.end().number())
                     .filter_map(Slot::new)
-                    .any(|slot| self.is_involved_in_slot_lock(slot))
+                    .any(|slot| self.is_locked_or_stores_lock(slot))
     }
 
-    /// Returns all prepare and decision records, even of migrating slots, as (slots, is a prepare, record).
+    /// Returns the records of unfinished transactions, even in migrating slots. Each comes with its slots, and with
+    /// `true` for a prepare record or `false` for a commit decision.
     pub fn unfinished_txn_records(
         &self,
     ) -> impl Iterator<Item = (RangeInclusive<Slot>, bool, &Entry)> {
         let slot_records = self.prepared_txns.unfinished_records().filter_map(|(slots, name)| {
-            let record = self.live_entry(*slots.start(), Name::of_record(&name))?;
-            Some((slots, name[0] == PREPARE, record))
+            let record = self.live_entry(*slots.start(), Name::of_internal_record(&name))?;
+            Some((slots, name[0] == PREPARE_RECORD, record))
         });
         let locks = self.locks.all().filter(|lock| lock.kind == LockKind::Prepared);
-        locks
-            .filter_map(|it| Some((it.record_slot..=it.record_slot, true, self.lock_record(it)?)))
-            .chain(slot_records)
+        let records = locks.filter_map(|it| Some((it.stored_in_slot, self.lock_record(it)?)));
+        records.map(|(slot, record)| (slot..=slot, true, record)).chain(slot_records)
     }
 }

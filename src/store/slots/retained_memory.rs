@@ -16,9 +16,9 @@ pub const SNAPSHOT_PAGE_COUNT: usize = PAGE_COUNT;
 
 /// The fewest and most blocks sampled per table to estimate a snapshot's memory. The target is one in 16 blocks, or one
 /// per 256 KiB if that is more.
-const SAMPLED_BLOCKS_RANGE: (usize, usize) = (4, 2_048);
+const BLOCK_SAMPLE_SIZE_BOUNDS: (usize, usize) = (4, 2_048);
 
-/// Tables with a smaller average entry size are not inspected per entry, because such entries share no storage.
+/// A table whose entries average fewer bytes is not measured entry by entry: such small entries are never shared.
 const SMALL_ENTRY_BYTES: u64 = ENTRY_OVERHEAD + REF_COUNTED_BYTES_MIN as u64;
 
 /// The approximate memory overhead of an entry, excluding its key and value.
@@ -26,26 +26,26 @@ const ENTRY_OVERHEAD: u64 = 64;
 
 /// The memory that only a snapshot keeps alive, for each page of 64 slots measured so far.
 #[derive(Debug, Default)]
-pub struct RetainedMemory {
+pub struct SnapshotRetainedMemory {
     /// The bytes that only the snapshot keeps alive, for each page of 64 slots. Empty while all are zero.
     by_page: Vec<u64>,
     bytes: u64,
 }
 
-impl RetainedMemory {
-    /// Returns the retained bytes of all pages.
+impl SnapshotRetainedMemory {
+    /// Returns the total bytes that only the copy-on-write snapshot keeps in memory.
     pub const fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// Returns the bytes that only the snapshot keeps alive in one page of 64 slots, or 0 if not measured yet.
-    pub fn page_bytes(&self, page: usize) -> u64 {
+    pub fn retained_bytes_in_page(&self, page: usize) -> u64 {
         self.by_page.get(page).copied().unwrap_or(0)
     }
 
     /// Records how many bytes only the snapshot keeps alive in one page of 64 slots.
     pub fn set(&mut self, page: usize, bytes: u64) {
-        if bytes != self.page_bytes(page) {
+        if bytes != self.retained_bytes_in_page(page) {
             self.by_page.resize(PAGE_COUNT, 0);
             self.bytes = self.bytes - std::mem::replace(&mut self.by_page[page], bytes) + bytes;
         }
@@ -81,23 +81,24 @@ pub(crate) fn unshared_bytes(old: &Table, new: Option<&Table>) -> u64 {
     }
     let (blocks, bytes) = (old.block_count(), old.totals().bytes.actual);
     let by_size = usize::try_from(bytes >> 18).unwrap_or(usize::MAX);
-    let samples =
-        by_size.max(blocks / 16).clamp(SAMPLED_BLOCKS_RANGE.0, SAMPLED_BLOCKS_RANGE.1).min(blocks);
+    let (samples_min, samples_max) = BLOCK_SAMPLE_SIZE_BOUNDS;
+    let samples = by_size.max(blocks / 16).clamp(samples_min, samples_max).min(blocks);
     let chosen = (0..samples).map(|sample| (2 * sample + 1) * blocks / (2 * samples));
-    let copied = chosen.filter(|&block| !old.shares_block(new, block));
+    let copied = chosen.filter(|&block| !old.shares_block_with(new, block));
     if bytes / old.len() as u64 <= SMALL_ENTRY_BYTES {
         return bytes / samples as u64 * copied.count() as u64;
     }
-    let cost: u64 = copied.map(|block| block_retained_bytes(old.block(block), new, block)).sum();
+    let cost: u64 =
+        copied.map(|block| block_retained_bytes(old.entries_in_block(block), new, block)).sum();
     (cost / samples as u64 * blocks as u64).min(bytes)
 }
 
-/// Returns the bytes retained by the `old` entries, whose block was copied to block `number` of `table`.
+/// Returns the bytes that only a snapshot's `old` entries keep alive, compared with block `number` of the live `table`.
 ///
-/// Shared storage is looked for only at the old position, because a search by name causes several cache misses. So an
-/// entry that moved into a removed entry's position counts as overwritten.
+/// Entries are compared by position, because a search by name causes several cache misses. So an unchanged entry that
+/// moved into a removed entry's position counts as overwritten.
 fn block_retained_bytes(old: &[Entry], table: &Table, number: usize) -> u64 {
-    let copies = table.block(number);
+    let copies = table.entries_in_block(number);
     let cost = |(position, old): (usize, &Entry)| {
         let is_shared = copies.get(position).is_some_and(|copy| copy.shares_storage(old));
         ENTRY_OVERHEAD
@@ -113,5 +114,6 @@ fn big_value_retained_bytes(old: &Entry, table: &Table) -> u64 {
         let current = new().and_then(Entry::as_large);
         current.map_or_else(|| large.memory_bytes(), |it| large.unshared_bytes(it))
     });
-    large + old.as_long().map_or(0, |string| string.unshared_bytes(new().and_then(Entry::as_long)))
+    let string = old.as_long_string();
+    large + string.map_or(0, |it| it.unshared_bytes(new().and_then(Entry::as_long_string)))
 }

@@ -1,4 +1,4 @@
-//! Queries on the slot locks that pipelines take under cluster version 4, and on which call may bypass them.
+//! Checks which slots a pipeline has locked under cluster version 4, and which command may use them anyway.
 
 use sunstar_base::Slot;
 use sunstar_base::locked_key::LockedKey;
@@ -8,39 +8,35 @@ use crate::indexes::SlotLock;
 use crate::table::Name;
 
 impl SlotTables {
-    /// Returns whether an active pipeline slot lock covers `slot`.
+    /// Returns whether a client's pipeline currently holds a lock that covers `slot`.
     pub fn has_slot_lock(&self, slot: Slot) -> bool {
-        self.slot_locks.locks.iter().any(|lock| lock.slots.contains(slot) && self.is_active(lock))
+        self.has_active_slot_lock(|it| it.slots.contains(slot))
     }
 
     /// Returns whether `key` may be covered by an unexpired lock that a client pipeline holds on its slot.
     pub fn is_key_in_slot_lock(&self, key: LockedKey) -> bool {
-        let covers_key = |it: &SlotLock| it.slots.contains(key.slot()) && key.meets(&it.keys);
-        self.slot_locks.locks.iter().any(|lock| covers_key(lock) && self.is_active(lock))
+        self.has_active_slot_lock(|it| it.slots.contains(key.slot()) && key.meets(&it.keys))
     }
 
-    /// Revokes the running call's access to its locked slot if a second slot lock also covers that slot.
+    /// Stops the running command from bypassing its pipeline's lock on a slot, if another pipeline has locked it too.
     #[inline]
-    pub fn revoke_access_if_shared(&self) {
-        if let Some(slot) = self.accessible_locked_slot() {
+    pub fn revoke_access_if_locked_twice(&self) {
+        if let Some(slot) = self.slot_locked_by_caller() {
             let covering = self.slot_locks.locks.iter().filter(|it| it.slots.contains(slot));
-            if covering.filter(|it| self.is_active(it)).nth(1).is_some() {
+            if covering.filter(|it| self.is_slot_lock_active(it)).nth(1).is_some() {
                 self.revoke_slot_access();
             }
         }
     }
 
-    /// Returns whether an active pipeline slot lock covers `slot` or is stored in it.
-    pub fn is_involved_in_slot_lock(&self, slot: Slot) -> bool {
-        self.has_slot_lock(slot)
-            || self.slot_locks.locks.iter().any(|it| it.record_slot == slot && self.is_active(it))
+    /// Returns whether a pipeline currently locks `slot`, or keeps the record of its lock on other slots there.
+    pub fn is_locked_or_stores_lock(&self, slot: Slot) -> bool {
+        self.has_slot_lock(slot) || self.has_active_slot_lock(|it| it.stored_in_slot == slot)
     }
 
     /// Lets the running command access `slot` if the pipeline lock with ID `nonce` covers it. Returns whether it does.
-    pub fn grant_access_by_lock(&self, nonce: u64, slot: Slot) -> bool {
-        let is_own =
-            |it: &SlotLock| it.nonce == nonce && it.slots.contains(slot) && self.is_active(it);
-        let has_lock = self.slot_locks.locks.iter().any(is_own);
+    pub fn grant_access_if_lock_holder(&self, nonce: u64, slot: Slot) -> bool {
+        let has_lock = self.has_active_slot_lock(|it| it.nonce == nonce && it.slots.contains(slot));
         self.slot_locks.slot_locked_by_caller.set(has_lock.then_some(slot));
         has_lock
     }
@@ -51,7 +47,7 @@ impl SlotTables {
         self.slot_locks.slot_locked_by_caller.set(Some(slot));
     }
 
-    /// Revokes the running call's access to a locked slot, when the call ends.
+    /// Called when a command ends: withdraws its permission to use the slot that its pipeline has locked.
     #[inline]
     pub fn revoke_slot_access(&self) {
         self.slot_locks.slot_locked_by_caller.set(None);
@@ -59,35 +55,40 @@ impl SlotTables {
 
     /// Returns the locked slot that the running command may access because its own pipeline holds the lock.
     #[inline]
-    pub const fn accessible_locked_slot(&self) -> Option<Slot> {
+    pub const fn slot_locked_by_caller(&self) -> Option<Slot> {
         self.slot_locks.slot_locked_by_caller.get()
     }
 
-    /// Returns the record name of the slot lock `nonce`, if it is stored in slot `home_slot`.
-    pub fn name_of_slot_lock(&self, nonce: u64, home_slot: Slot) -> Option<Vec<u8>> {
+    /// Returns the name of the internal record that stores the slot lock with ID `nonce`, if that is in `home_slot`.
+    pub fn slot_lock_record_name(&self, nonce: u64, home_slot: Slot) -> Option<Vec<u8>> {
         let locks = &self.slot_locks.locks;
-        let lock = locks.iter().find(|it| it.nonce == nonce && it.record_slot == home_slot)?;
+        let lock = locks.iter().find(|it| it.nonce == nonce && it.stored_in_slot == home_slot)?;
         Some(lock.name.clone())
     }
 
     /// Returns the nonces of the active slot locks.
     pub fn slot_lock_nonces(&self) -> impl Iterator<Item = u64> {
-        self.slot_locks.locks.iter().filter(|it| self.is_active(it)).map(|it| it.nonce)
+        self.slot_locks.locks.iter().filter(|it| self.is_slot_lock_active(it)).map(|it| it.nonce)
     }
 
     /// Renews the lease of the slot lock `nonce` on `slot` to `lease_ms`, if less than half of that remains.
     pub fn renew_slot_lock(&mut self, nonce: u64, slot: Slot, lease_ms: u64) {
-        let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.record_slot) + lease_ms / 2;
+        let is_short = |it: &&SlotLock| it.expiry < self.now_ms(it.stored_in_slot) + lease_ms / 2;
         let found =
             self.slot_locks.locks.iter().find(|it| it.nonce == nonce && it.slots.contains(slot));
         if let Some(lock) = found.filter(is_short) {
-            let (home_slot, name) = (lock.record_slot, lock.name.clone());
+            let (home_slot, name) = (lock.stored_in_slot, lock.name.clone());
             let expiry = self.now_ms(home_slot) + lease_ms;
-            self.live_cursor(home_slot, Name::of_record(&name)).put_with_expiry(&[], expiry);
+            self.live_key_cursor(home_slot, Name::of_internal_record(&name))
+                .put_with_expiry(&[], expiry);
         }
     }
 
-    fn is_active(&self, lock: &SlotLock) -> bool {
-        self.is_lock_active(lock.record_slot, lock.expiry)
+    fn has_active_slot_lock(&self, matches: impl Fn(&SlotLock) -> bool) -> bool {
+        self.slot_locks.locks.iter().any(|lock| matches(lock) && self.is_slot_lock_active(lock))
+    }
+
+    fn is_slot_lock_active(&self, lock: &SlotLock) -> bool {
+        self.is_lock_active(lock.stored_in_slot, lock.expiry)
     }
 }

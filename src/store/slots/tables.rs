@@ -14,33 +14,33 @@ use sunstar_meter as meter;
 use super::breakdown::MemoryBreakdown;
 use super::discarded::{DiscardedTables, EAGER_FREE_KEYS_MAX};
 use super::journal::{ClearedSlot, UndoJournal, UndoOp};
-use super::log_context::LogContext;
+use super::log_context::LogEntryContext;
 use super::ownership::Ownership;
 use super::page::{PAGE_COUNT, PAGE_SLOTS, Pages, SlotPage};
 use super::usage::UsageTracker;
 use crate::allocation::MemoryCost;
 use crate::effects::{EventRecorder, KeyChangeLog};
 use crate::indexes::{
-    ClockOffsets, DatabaseStats, ExpiryIndex, LockIndex, PreparedTxnIndex, SlotLockIndex,
+    DatabaseStats, ExpiryIndex, LockIndex, PreparedTxnIndex, SlotClockOffsets, SlotLockIndex,
 };
-use crate::table::{Deadlines, Entry, Location, Name, Table, TableTotals, scan_rank};
+use crate::table::{Deadlines, Entry, Location, Name, Table, TableTotals, scan_order_position};
 
 /// The maximum number of slots, and of keys per slot, sampled for the average TTL.
 const TTL_SAMPLES_MAX: usize = 16;
 
 /// The time at which the running read checks expiry. It may be ahead of log time if there were no recent writes.
 #[derive(Debug, Default)]
-pub(super) struct ReadClock {
+pub(super) struct ReadExpiryClock {
     /// The time at which the running read checks expiry, in milliseconds on the log's clock. Zero outside a read.
     pub(super) now_ms: Cell<u64>,
-    /// The latest expiry that the running read saw as passed, but that log time has not reached yet.
-    pub(super) unlogged_expiry: Cell<u64>,
+    /// The latest expiry time that has passed by the current read's clock, but not by the last log entry's timestamp.
+    pub(super) expiry_seen_ahead_of_log: Cell<u64>,
 }
 
 /// The tables of all slots of a group.
 pub struct SlotTables {
     /// The pages of slot tables. The length is always `PAGE_COUNT`.
-    pub(super) pages: Pages,
+    pub(super) slot_table_pages: Pages,
     /// The ownership state of every slot. A slot in the `Absent` state has no keys.
     pub(super) ownership: Rc<Ownership>,
     /// The number of entries in all tables, including internal records.
@@ -52,24 +52,24 @@ pub struct SlotTables {
     /// The content hash: the sum of all entries' hashes, each seeded by its name. Independent of entry order.
     pub(super) hash: u64,
     /// The number of internal records, which are entries that are not user keys.
-    pub(super) record_count: u64,
+    pub(super) internal_count: u64,
     /// The number of transient internal records, such as those that track `WATCH` on absent keys.
-    pub(super) marker_count: u64,
+    pub(super) transient_record_count: u64,
     /// The share of `memory_bytes` used by internal records and by expiring keys.
-    pub(super) breakdown: MemoryBreakdown,
+    pub(super) memory_breakdown: MemoryBreakdown,
     /// The expiry index, derived from the entries.
     pub(super) expiries: ExpiryIndex,
     pub(super) databases: DatabaseStats,
     pub(super) prepared_txns: PreparedTxnIndex,
     pub(super) locks: LockIndex,
     pub(super) slot_locks: SlotLockIndex,
-    /// The version of the last log entry that may have removed keys without updating `last_removal_version`.
+    /// The version of the last log entry that may have removed keys without updating `last_key_removal_version`.
     /// Not replicated.
-    last_bulk_removal: u64,
+    last_bulk_removal_version: u64,
     /// The key version, time and cluster version rules of the log entry being applied.
-    pub(super) log_context: LogContext,
+    pub(super) log_context: LogEntryContext,
     /// The time at which the running read checks key expiry. Not replicated.
-    pub(super) read_clock: ReadClock,
+    pub(super) read_clock: ReadExpiryClock,
     /// Dropped tables and values that are not freed yet. Not replicated.
     pub(super) discarded_tables: DiscardedTables,
     pub(super) journal: UndoJournal,
@@ -86,7 +86,7 @@ pub struct SlotTables {
 }
 
 /// A type that provides a group's current tables, such as its state machine.
-pub trait HasTables {
+pub trait HasSlotTables {
     /// Returns the group's current tables.
     fn slot_tables(&self) -> &SlotTables;
 }
@@ -95,23 +95,23 @@ impl SlotTables {
     /// Creates empty tables with the given slot ownership.
     pub fn new(ownership: Ownership) -> Self {
         Self {
-            pages: vec![None; PAGE_COUNT],
+            slot_table_pages: vec![None; PAGE_COUNT],
             ownership: Rc::new(ownership),
             entry_count: 0,
             memory_bytes: MemoryCost::default(),
             v3_memory_bytes: 0,
             hash: 0,
-            record_count: 0,
-            marker_count: 0,
-            breakdown: MemoryBreakdown::default(),
+            internal_count: 0,
+            transient_record_count: 0,
+            memory_breakdown: MemoryBreakdown::default(),
             expiries: ExpiryIndex::default(),
             databases: DatabaseStats::default(),
             prepared_txns: PreparedTxnIndex::default(),
             locks: LockIndex::default(),
             slot_locks: SlotLockIndex::default(),
-            last_bulk_removal: 0,
-            log_context: LogContext::default(),
-            read_clock: ReadClock::default(),
+            last_bulk_removal_version: 0,
+            log_context: LogEntryContext::default(),
+            read_clock: ReadExpiryClock::default(),
             discarded_tables: DiscardedTables::default(),
             journal: UndoJournal::default(),
             key_changes: None,
@@ -122,32 +122,32 @@ impl SlotTables {
         }
     }
 
-    /// Creates empty tables that serve all slots, for trial runs. Expired keys are hidden but never freed.
+    /// Creates empty tables for temporary key copies, serving all slots. Expired keys are hidden but never freed.
     pub fn new_scratch() -> Self {
         Self {
-            expiries: ExpiryIndex::disabled(ClockOffsets::default()),
-            breakdown: MemoryBreakdown::disabled(),
-            ..Self::new(Ownership::all_served_unhashed())
+            expiries: ExpiryIndex::new_disabled(SlotClockOffsets::default()),
+            memory_breakdown: MemoryBreakdown::new_disabled(),
+            ..Self::new(Ownership::serving_all_without_hash())
         }
     }
 
-    /// Creates scratch tables for trial runs that share this group's keys, copy-on-write.
+    /// Returns a copy-on-write clone of the group's keys, on which commands can be tried without real effect.
     #[must_use]
     pub fn scratch_copy(&self) -> Self {
         Self {
-            pages: self.snapshot_pages(),
+            slot_table_pages: self.snapshot_pages(),
             entry_count: self.entry_count,
             memory_bytes: self.memory_bytes,
-            record_count: self.record_count,
-            marker_count: self.marker_count,
-            breakdown: MemoryBreakdown::disabled(),
-            expiries: ExpiryIndex::disabled(self.offsets().clone()),
+            internal_count: self.internal_count,
+            transient_record_count: self.transient_record_count,
+            memory_breakdown: MemoryBreakdown::new_disabled(),
+            expiries: ExpiryIndex::new_disabled(self.offsets().clone()),
             databases: self.databases.clone(),
-            ..Self::new(Ownership::all_served_unhashed())
+            ..Self::new(Ownership::serving_all_without_hash())
         }
     }
 
-    /// Returns the current time on the clock of `slot`, in milliseconds.
+    /// Returns the time, in milliseconds, by which the keys of `slot` expire: log time plus the slot's clock offset.
     #[inline]
     pub fn now_ms(&self, slot: Slot) -> u64 {
         let log_time = self.read_time_ms();
@@ -155,14 +155,14 @@ impl SlotTables {
     }
 
     /// Returns the milliseconds to add to the clock of `slot` to get the wall-clock time.
-    pub fn wall_offset_ms(&self, slot: Slot) -> i64 {
-        self.log_context.wall_offset_ms.saturating_sub(self.offsets().get(slot))
+    pub fn log_to_wall_ms(&self, slot: Slot) -> i64 {
+        self.log_context.log_to_wall_ms.saturating_sub(self.offsets().get(slot))
     }
 
     /// Returns the offset of each slot's clock from the group's log time.
     #[inline]
-    pub const fn offsets(&self) -> &ClockOffsets {
-        self.expiries.clock_offsets()
+    pub const fn offsets(&self) -> &SlotClockOffsets {
+        self.expiries.slot_clock_offsets()
     }
 
     /// Sets the slot's clock to run `offset` milliseconds ahead of the group's log time.
@@ -181,15 +181,15 @@ impl SlotTables {
         (expiry != 0).then(|| self.offsets().log_time(slot, expiry))
     }
 
-    /// Returns whether a lock with `expiry`, stored in slot `home_slot`, is active. A copy in an arriving slot is not.
+    /// Returns whether a lock stored in `home_slot` is in force: unexpired, and not in a slot still being imported.
     #[inline]
     pub(super) fn is_lock_active(&self, home_slot: Slot, expiry: u64) -> bool {
         let due = if expiry == 0 { u64::MAX } else { self.offsets().log_time(home_slot, expiry) };
         let counts = self.log_context.now_ms < due && self.owns(home_slot);
-        // A lock expires by log time, not by a read's later time, because log entries may still run the holder's
-        // commands. So make the read wait for log time, which on a full disk advances only while requests wait for it.
+        // The lock has expired by the read's clock, but not by the log's, so its holder may still write. Make the read
+        // wait for a log entry with a later timestamp. On a full disk, one is appended only if a request waits for it.
         if counts && due <= self.read_clock.now_ms.get() {
-            self.read_clock.unlogged_expiry.set(self.read_clock.unlogged_expiry.get().max(due));
+            self.read_clock.expiry_seen_ahead_of_log.update(|seen| seen.max(due));
         }
         counts
     }
@@ -206,22 +206,23 @@ impl SlotTables {
         self.read_clock.now_ms.set(now_ms);
     }
 
-    /// Ends a read. Returns the latest expiry that it saw as passed but that log time has not reached yet, or 0.
+    /// Resets the clock that a read used, which may be ahead of the last log entry's timestamp. Returns the latest
+    /// expiry time that had passed for the read but not yet for the log, or 0.
     #[inline]
     pub fn reset_read_clock(&self) -> u64 {
         self.read_clock.now_ms.set(0);
-        self.read_clock.unlogged_expiry.take()
+        self.read_clock.expiry_seen_ahead_of_log.take()
     }
 
     /// Returns the key version, time and cluster version rules of the log entry being applied.
     #[inline]
-    pub const fn context(&self) -> LogContext {
+    pub const fn log_context(&self) -> LogEntryContext {
         self.log_context
     }
 
     /// Sets the key version, log time and cluster version rules for subsequent operations.
     #[inline]
-    pub const fn set_log_context(&mut self, moment: LogContext) {
+    pub const fn set_log_context(&mut self, moment: LogEntryContext) {
         self.log_context = moment;
     }
 
@@ -239,7 +240,7 @@ impl SlotTables {
 
     /// Starts tracking changed keys. Returns whether tracking was previously off.
     #[inline]
-    pub fn track_changes(&mut self) -> bool {
+    pub fn track_key_changes(&mut self) -> bool {
         let is_new = self.key_changes.is_none();
         self.key_changes.get_or_insert_default();
         is_new
@@ -247,7 +248,7 @@ impl SlotTables {
 
     /// Stops tracking changed keys.
     #[inline]
-    pub fn untrack_changes(&mut self) {
+    pub fn stop_tracking_key_changes(&mut self) {
         self.key_changes = None;
     }
 
@@ -269,9 +270,9 @@ impl SlotTables {
         self.owns(slot) && !self.is_slot_locked(slot)
     }
 
-    /// Returns whether this group owns `slot` and no transaction has locked it whole. Ignores pipeline locks: expiry
-    /// need not respect them, and keyspace scans wait for them separately.
-    pub fn serves_or_has_slot_lock(&self, slot: Slot) -> bool {
+    /// Returns whether this group owns `slot` and no transaction has locked the whole slot. A client pipeline's slot
+    /// lock still gives `true`: expiry may ignore such locks, and keyspace scans wait for them separately.
+    pub fn is_slot_owned_and_unlocked(&self, slot: Slot) -> bool {
         self.owns(slot) && !self.prepared_txns.is_slot_prepared(slot)
     }
 
@@ -281,21 +282,21 @@ impl SlotTables {
         self.ownership.serves(slot)
     }
 
-    /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_bulk_removal`].
-    pub fn last_removal_version(&self, slot: Slot) -> u64 {
+    /// Returns the version of the last removal of a single key from `slot`. See also [`Self::last_bulk_removal_version`].
+    pub fn last_key_removal_version(&self, slot: Slot) -> u64 {
         let page = self.page(slot.position() / PAGE_SLOTS);
-        page.map_or(0, |page| page.removal_versions[slot.position() % PAGE_SLOTS])
+        page.map_or(0, |page| page.last_key_removal_versions[slot.position() % PAGE_SLOTS])
     }
 
-    /// Returns the key version of the last log entry that may have removed keys in bulk, which
-    /// [`Self::last_removal_version`] does not track.
-    pub const fn last_bulk_removal(&self) -> u64 {
-        self.last_bulk_removal
+    /// Returns the version of the last log entry that may have removed many keys at once. Such removals do not show in
+    /// [`Self::last_key_removal_version`].
+    pub const fn last_bulk_removal_version(&self) -> u64 {
+        self.last_bulk_removal_version
     }
 
-    /// Records that the current log entry may remove keys without updating `last_removal_version`.
+    /// Records that the current log entry may remove keys without updating `last_key_removal_version`.
     pub const fn record_bulk_removal(&mut self) {
-        self.last_bulk_removal = self.log_context.version;
+        self.last_bulk_removal_version = self.log_context.key_version;
     }
 
     /// Updates the database and lock indexes for an entry's `[old, new]` deadlines. `None` means absent.
@@ -313,7 +314,7 @@ impl SlotTables {
     /// Updates the expiry index for a changed entry. The slot's table must already reflect the change.
     #[inline]
     pub(super) fn index_ttl(&mut self, slot: Slot, is_record: bool, [old, new]: [Deadlines; 2]) {
-        if old.expiry | old.first_field | new.expiry | new.first_field != 0 {
+        if old.expiry | old.first_field_deadline | new.expiry | new.first_field_deadline != 0 {
             self.update_expiries_slow(slot, is_record, [old, new]);
         }
     }
@@ -324,7 +325,8 @@ impl SlotTables {
             self.expiries.update_key_count(slot, new.expiry != 0);
         }
         if old.earliest() != new.earliest() {
-            let first_left = || table_of_slot(&self.pages, slot).map_or(0, Table::first_deadline);
+            let first_left =
+                || table_of_slot(&self.slot_table_pages, slot).map_or(0, Table::first_deadline);
             self.expiries.update(slot, old.earliest(), new.earliest(), first_left);
         }
     }
@@ -343,7 +345,7 @@ impl SlotTables {
     /// Returns the ownership states of all slots, for modification.
     pub fn ownership_mut(&mut self) -> &mut Ownership {
         self.record_bulk_removal();
-        self.locks.may_have_released = true;
+        self.locks.may_have_unblocked_waiters = true;
         Rc::make_mut(&mut self.ownership)
     }
 
@@ -355,14 +357,14 @@ impl SlotTables {
 
     /// Returns the number of internal records, which are entries that are not user keys.
     #[inline]
-    pub const fn record_count(&self) -> u64 {
-        self.record_count
+    pub const fn internal_count(&self) -> u64 {
+        self.internal_count
     }
 
     /// Returns the number of transient internal records, such as those that track `WATCH` on absent keys.
     #[inline]
     pub const fn transient_record_count(&self) -> u64 {
-        self.marker_count
+        self.transient_record_count
     }
 
     /// Returns the number of keys that have an expiry.
@@ -374,16 +376,16 @@ impl SlotTables {
     /// Estimates the average TTL of expiring keys in milliseconds, from equal-sized samples of a few slots.
     pub fn average_ttl_ms(&self) -> Option<u64> {
         let stride = |count: usize| count.div_ceil(TTL_SAMPLES_MAX).max(1);
-        let step = stride(self.expiries.first_deadlines().count());
+        let step = stride(self.expiries.first_deadline_by_slot().count());
         let (mut sum, mut count) = (0, 0);
-        for (first, slot) in self.expiries.first_deadlines().step_by(step) {
+        for (first, slot) in self.expiries.first_deadline_by_slot().step_by(step) {
             let Some(table) = self.table(slot) else { continue };
             let positions = (0..table.len()).step_by(stride(table.len()));
-            let keys =
-                positions.filter_map(|position| table.entry(position)).filter(|it| !it.is_record());
+            let entries = positions.filter_map(|position| table.entry(position));
+            let keys = entries.filter(|it| !it.is_internal_record());
             let mut expiries: Vec<u64> =
                 keys.filter_map(|entry| self.expires_at(slot, entry)).collect();
-            if expiries.is_empty() && table.totals().record_count == 0 {
+            if expiries.is_empty() && table.totals().internal_count == 0 {
                 expiries.push(first);
             }
             let left = expiries.iter().map(|expiry| expiry.saturating_sub(self.log_context.now_ms));
@@ -396,7 +398,7 @@ impl SlotTables {
     /// Returns the memory estimate of all entries under the current cluster version.
     #[inline]
     pub const fn memory(&self) -> u64 {
-        self.memory_bytes.under(self.log_context.rules)
+        self.memory_bytes.bytes_for(self.log_context.rules)
     }
 
     /// Returns a memory counter that uses the formula of cluster versions 1 to 3. Only its changes are meaningful.
@@ -416,16 +418,16 @@ impl SlotTables {
 
     /// Returns a copy-on-write snapshot of all pages, which later writes do not affect.
     pub fn snapshot_pages(&self) -> Pages {
-        self.pages.clone()
+        self.slot_table_pages.clone()
     }
 
     /// Returns the page of slot tables with this number, if it holds keys.
     pub(crate) fn page(&self, number: usize) -> Option<&SlotPage> {
-        self.pages[number].as_deref()
+        self.slot_table_pages[number].as_deref()
     }
 
     /// Returns a copy-on-write snapshot of one slot's table.
-    pub fn share_table(&self, slot: Slot) -> Table {
+    pub fn snapshot_slot_table(&self, slot: Slot) -> Table {
         self.table(slot).map_or_else(Table::new, Table::clone)
     }
 
@@ -462,7 +464,7 @@ impl SlotTables {
         let (mut found, mut next) = (Vec::new(), cursor);
         loop {
             meter::tick(4);
-            next = table.scan(next, |entry| found.push((scan_rank(entry), entry)));
+            next = table.scan(next, |entry| found.push((scan_order_position(entry), entry)));
             if next == 0 || found.len() > count {
                 found.retain(|&(rank, _)| rank >= cursor.reverse_bits());
             }
@@ -471,7 +473,7 @@ impl SlotTables {
             }
         }
         found.sort_unstable_by_key(|&(rank, entry)| (rank, entry.key(), entry.name().database));
-        // Keep all keys that tie with the last in scan order: a cursor cannot point between ties or past the maximum.
+        // Keys of equal rank share one `SCAN` cursor, so return them together. No cursor follows the highest rank.
         let last = (found.len() > count).then(|| found[count.max(1) - 1].0);
         found.retain(|&(rank, _)| last.is_none_or(|last| rank <= last));
         for (rank, _) in &mut found {
@@ -502,18 +504,18 @@ impl SlotTables {
         {
             changes.invalidate_all();
         }
-        let table = self.table_option_mut(slot).take().expect("looked at above");
-        let sums @ TableTotals { bytes, content_hash, record_count, transient_count } =
+        let table = self.optional_table_mut(slot).take().expect("looked at above");
+        let sums @ TableTotals { bytes, content_hash, internal_count, transient_record_count } =
             table.totals();
         self.entry_count -= table.len() as u64;
-        self.record_count -= u64::from(record_count);
-        self.marker_count -= u64::from(transient_count);
+        self.internal_count -= u64::from(internal_count);
+        self.transient_record_count -= u64::from(transient_record_count);
         let (expiries, database_sizes) =
             (self.expiries.clear(slot), self.databases.clear(slot, &table));
         self.memory_bytes = self.memory_bytes - bytes;
         self.update_content_hash(content_hash, 0);
-        let cleared =
-            ClearedSlot { table, expiries, database_sizes, breakdown: self.breakdown.clear(slot) };
+        let bytes_by_category = self.memory_breakdown.clear(slot);
+        let cleared = ClearedSlot { table, expiries, database_sizes, bytes_by_category };
         if self.journal.is_open() {
             self.journal.add((slot, 0), sums, UndoOp::SlotCleared(Box::new(cleared)));
         } else {
@@ -528,10 +530,10 @@ impl SlotTables {
 
     /// Removes a slot's internal records. Only used by a planted bug.
     pub fn remove_internal_records(&mut self, slot: Slot) {
-        let records = self.slot_entries(slot, 0).filter(|entry| entry.is_record());
+        let records = self.slot_entries(slot, 0).filter(|entry| entry.is_internal_record());
         let records: Vec<Vec<u8>> = records.map(|entry| entry.key().to_vec()).collect();
         for key in records {
-            self.raw_cursor(slot, Name::of_record(&key)).remove();
+            self.raw_cursor(slot, Name::of_internal_record(&key)).remove();
         }
     }
 
@@ -540,20 +542,20 @@ impl SlotTables {
         self.discarded_tables.free(keys_max)
     }
 
-    /// Frees discarded values in proportion to the CPU cost used so far. To be called after each command.
+    /// Frees some deleted values: the more instructions commands have used, the more. Call it after each command.
     #[inline]
     pub fn reclaim_after_command(&mut self) {
-        self.discarded_tables.free_by_cpu_used();
+        self.discarded_tables.free_proportional_to_cpu();
     }
 
     /// Returns the number of discarded keys and subtrees that are not freed yet.
-    pub fn unreclaimed_keys(&self) -> usize {
-        self.discarded_tables.key_count() + self.discarded_tables.subtree_count()
+    pub fn unfreed_key_count(&self) -> usize {
+        self.discarded_tables.key_count() + self.discarded_tables.unfreed_subtree_count()
     }
 
     /// All entries, slot by slot, in their tables' order.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
-        let pages = self.pages.iter().flatten();
+        let pages = self.slot_table_pages.iter().flatten();
         pages.flat_map(|page| page.tables.iter().flatten()).flat_map(Table::entries)
     }
 
@@ -572,25 +574,25 @@ impl SlotTables {
     /// Returns the entry for `name`, even if it has expired.
     #[inline]
     pub(super) fn stored_entry_at(&self, at: Location, name: Name<'_>) -> Option<&Entry> {
-        let (at, name) = self.stored_location(at, name);
+        let (at, name) = self.location_after_swapdb(at, name);
         let table = self.table(at.slot)?;
         table.entry(table.find(at.hash, name)?)
     }
 
     #[inline]
     pub(crate) fn table(&self, slot: Slot) -> Option<&Table> {
-        table_of_slot(&self.pages, slot)
+        table_of_slot(&self.slot_table_pages, slot)
     }
 
     /// Returns the slot's optional table for writing. First copies its page of 64 slots if a snapshot shares that.
     #[inline]
-    pub(super) fn table_option_mut(&mut self, slot: Slot) -> &mut Option<Table> {
+    pub(super) fn optional_table_mut(&mut self, slot: Slot) -> &mut Option<Table> {
         &mut self.page_mut(slot).tables[slot.position() % PAGE_SLOTS]
     }
 
     #[inline]
     pub(super) fn page_mut(&mut self, slot: Slot) -> &mut SlotPage {
-        let page = &mut self.pages[slot.position() / PAGE_SLOTS];
+        let page = &mut self.slot_table_pages[slot.position() / PAGE_SLOTS];
         Rc::make_mut(page.get_or_insert_with(|| Rc::new(SlotPage::EMPTY)))
     }
 
@@ -603,7 +605,7 @@ impl SlotTables {
     /// The slot's table; an empty one is made if there is none.
     #[inline]
     pub(super) fn table_mut(&mut self, slot: Slot) -> &mut Table {
-        self.table_option_mut(slot).get_or_insert_with(Table::new)
+        self.optional_table_mut(slot).get_or_insert_with(Table::new)
     }
 }
 

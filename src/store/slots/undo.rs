@@ -21,19 +21,21 @@ impl SlotTables {
     /// Starts recording changes, so that they can be undone.
     #[inline]
     pub fn begin_journal(&mut self) {
-        let start = self.snapshot_totals();
+        let start = self.save_totals_for_undo();
         assert!(self.journal.initial_totals.replace(start).is_none(), "calls do not nest");
         self.journal.rules = self.log_context.rules;
         if let Some(tracker) = &mut self.usage_tracker {
-            tracker.get_mut().protected_keys.begin_call();
+            tracker.get_mut().protected_keys.clear_current_call_keys();
         }
     }
 
     #[inline]
-    fn snapshot_totals(&self) -> SavedTotals {
-        let Self { entry_count, hash, record_count, marker_count, expired_count, .. } = *self;
+    fn save_totals_for_undo(&self) -> SavedTotals {
+        let Self {
+            entry_count, hash, internal_count, transient_record_count, expired_count, ..
+        } = *self;
         SavedTotals {
-            totals: [entry_count, hash, record_count, marker_count, expired_count],
+            totals: [entry_count, hash, internal_count, transient_record_count, expired_count],
             memory_bytes: self.memory_bytes,
             key_change_count: self.key_changes.as_ref().map_or(0, |changes| changes.position()),
             event_savepoint: self.event_recorder.savepoint(),
@@ -45,7 +47,7 @@ impl SlotTables {
         // Keys need new undo records, because their earlier ones would restore a state from before the savepoint.
         self.journal.forget_saved_entries();
         let (record_count, journal_bytes) = (self.journal.records.len(), self.journal.bytes);
-        Savepoint { saved_totals: self.snapshot_totals(), record_count, journal_bytes }
+        Savepoint { saved_totals: self.save_totals_for_undo(), record_count, journal_bytes }
     }
 
     /// Undoes all changes since the savepoint. The journal stays open.
@@ -63,8 +65,8 @@ impl SlotTables {
         self.journal.bytes
     }
 
-    /// Lowers the undo journal's memory estimate by `cost` for a value that moved to another key and is still shared.
-    pub const fn discount_moved_value(&mut self, cost: u64) {
+    /// Subtracts `cost` from the undo journal's size when a saved value lives on under another key, so is no copy.
+    pub const fn subtract_journal_bytes(&mut self, cost: u64) {
         self.journal.bytes = self.journal.bytes.saturating_sub(cost);
     }
 
@@ -75,7 +77,7 @@ impl SlotTables {
             meter::tick(10);
             match record.operation {
                 UndoOp::SlotCleared(cleared) => self.discard_cleared_slot(*cleared),
-                UndoOp::Edited { mut undo_log, .. } => {
+                UndoOp::CollectionEdited { mut undo_log, .. } => {
                     undo_log.clear();
                     self.journal.spare_undo_log = Some(undo_log);
                 }
@@ -100,8 +102,13 @@ impl SlotTables {
             meter::tick(80);
             self.undo_record(record);
         }
-        [self.entry_count, self.hash, self.record_count, self.marker_count, self.expired_count] =
-            start.totals;
+        [
+            self.entry_count,
+            self.hash,
+            self.internal_count,
+            self.transient_record_count,
+            self.expired_count,
+        ] = start.totals;
         self.memory_bytes = start.memory_bytes;
         if let Some(changes) = &mut self.key_changes {
             changes.truncate(start.key_change_count);
@@ -113,37 +120,40 @@ impl SlotTables {
         match operation {
             UndoOp::ClockOffset(offset) => return self.expiries.set_clock_offset(slot, offset),
             UndoOp::SlotCleared(cleared) => {
-                let ClearedSlot { table, expiries, database_sizes, breakdown } = *cleared;
-                self.breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
+                let ClearedSlot { table, expiries, database_sizes, bytes_by_category: breakdown } =
+                    *cleared;
+                self.memory_breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
                 self.expiries.restore(slot, expiries);
                 self.databases.restore(slot, &table, database_sizes);
                 self.prepared_txns.restore(slot, &table);
                 self.locks.restore(slot, &table);
                 self.slot_locks.restore(slot, &table);
-                *self.table_option_mut(slot) = Some(table);
+                *self.optional_table_mut(slot) = Some(table);
             }
             UndoOp::Inserted => {
                 let entry = self.table_mut(slot).remove(position);
-                let breakdown = BytesByCategory::of(&entry);
-                self.breakdown.update_slot(slot, breakdown, BytesByCategory::default());
-                self.reindex(slot, entry.name(), [Some(entry.deadlines()), None]);
-                self.index_ttl(slot, entry.is_record(), [entry.deadlines(), Deadlines::default()]);
+                let breakdown = BytesByCategory::from_entry(&entry);
+                self.memory_breakdown.update_slot(slot, breakdown, BytesByCategory::default());
+                let deadlines = entry.deadlines();
+                self.reindex(slot, entry.name(), [Some(deadlines), None]);
+                self.index_ttl(slot, entry.is_internal_record(), [deadlines, Deadlines::default()]);
             }
             UndoOp::Removed(entry) => {
-                let (is_record, deadlines) = (entry.is_record(), entry.deadlines());
-                let breakdown = BytesByCategory::of(&entry);
-                self.breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
+                let (is_record, deadlines) = (entry.is_internal_record(), entry.deadlines());
+                let breakdown = BytesByCategory::from_entry(&entry);
+                self.memory_breakdown.update_slot(slot, BytesByCategory::default(), breakdown);
                 self.reindex(slot, entry.name(), [None, Some(deadlines)]);
                 self.table_mut(slot).undo_remove(position, entry);
                 self.index_ttl(slot, is_record, [Deadlines::default(), deadlines]);
             }
             operation => {
                 let mut entry = mem::take(self.table_mut(slot).entry_mut(position).0);
-                let (later, breakdown) = (entry.deadlines(), BytesByCategory::of(&entry));
+                let (later, breakdown) = (entry.deadlines(), BytesByCategory::from_entry(&entry));
                 undo_change(&mut entry, operation);
                 let (is_record, hash, earlier) =
-                    (entry.is_record(), entry.hash(), entry.deadlines());
-                self.breakdown.update_slot(slot, breakdown, BytesByCategory::of(&entry));
+                    (entry.is_internal_record(), entry.hash(), entry.deadlines());
+                let restored = BytesByCategory::from_entry(&entry);
+                self.memory_breakdown.update_slot(slot, breakdown, restored);
                 self.reindex(slot, entry.name(), [Some(later), Some(earlier)]);
                 let table = self.table_mut(slot);
                 *table.entry_mut(position).0 = entry;
@@ -154,7 +164,7 @@ impl SlotTables {
         let table = self.table_mut(slot);
         *table.totals_mut() = old_totals;
         if table.len() == 0 {
-            *self.table_option_mut(slot) = None;
+            *self.optional_table_mut(slot) = None;
         }
     }
 }
@@ -166,11 +176,13 @@ fn undo_change(entry: &mut Entry, step: UndoOp) {
             meter::tick(entry.len() as u64 / 16);
             entry.set_meta(meta);
         }
-        UndoOp::Appended { length, version } => entry.truncate(length, version),
-        UndoOp::Overwritten { offset, bytes, version } => entry.overwrite(offset, &bytes, version),
-        UndoOp::Edited { undo_log, version } => {
+        UndoOp::Appended { length, old_version } => entry.truncate(length, old_version),
+        UndoOp::Overwritten { offset, bytes, old_version } => {
+            entry.overwrite(offset, &bytes, old_version);
+        }
+        UndoOp::CollectionEdited { undo_log, old_version } => {
             entry.large_collection_mut().expect("it was large").undo(*undo_log);
-            entry.set_version(version);
+            entry.set_version(old_version);
         }
         UndoOp::Inserted | UndoOp::Removed(_) | UndoOp::SlotCleared(_) | UndoOp::ClockOffset(_) => {
             unreachable!("these change the table")

@@ -29,8 +29,8 @@ const MARK_TTL_MS: u64 = 24 * 3_600_000;
 /// The unique ID of a *watch mark*, the record that tracks a watched absent key. Creating the key removes the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchMark {
-    /// The key version of the log entry in which `WATCH` created this record for an absent key.
-    pub version: u64,
+    /// The version that a key would get if written by the log entry in which `WATCH` created this record.
+    pub key_version: u64,
     /// The index, within its log entry, of the `WATCH` command that created this record.
     pub command_position: u32,
 }
@@ -42,8 +42,8 @@ fn watch_record_name(hash: u64) -> [u8; 9] {
 }
 
 /// The record that `WATCH` stores for an absent key, with its number of watchers and its expiry.
-struct MarkRecord {
-    mark: WatchMark,
+struct WatchRecord {
+    watch_mark: WatchMark,
     /// The number of clients that watch the key through this mark.
     watchers: u32,
     expiry: u64,
@@ -52,30 +52,31 @@ struct MarkRecord {
 impl SlotTables {
     /// Returns the ID of the record that `WATCH` stored for the absent `key`, if there is one.
     pub fn watch_mark(&self, slot: Slot, key: Name<'_>) -> Option<WatchMark> {
-        self.load_mark(slot, self.stored_name(slot, key).hash()).map(|record| record.mark)
+        self.load_watch_record(slot, self.key_name_after_swapdb(slot, key).hash())
+            .map(|record| record.watch_mark)
     }
 
-    /// Adds a watcher to the absent `key`. The first watcher creates a tracking record, which is identified by the
-    /// current log entry and `command_position`.
+    /// Registers a `WATCH` on the absent `key`. The first one stores a marker for the key, with a unique ID made of the
+    /// current log entry's version and `command_position`.
     pub fn add_watcher(&mut self, slot: Slot, key: Name<'_>, command_position: u32) {
-        let (version, now_ms) = (self.context().version, self.now_ms(slot));
-        let hash = self.stored_name(slot, key).hash();
-        let new =
-            MarkRecord { mark: WatchMark { version, command_position }, watchers: 0, expiry: 0 };
-        let record = self.load_mark(slot, hash).unwrap_or(new);
+        let (key_version, now_ms) = (self.log_context().key_version, self.now_ms(slot));
+        let hash = self.key_name_after_swapdb(slot, key).hash();
+        let watch_mark = WatchMark { key_version, command_position };
+        let new = WatchRecord { watch_mark, watchers: 0, expiry: 0 };
+        let record = self.load_watch_record(slot, hash).unwrap_or(new);
         let (watchers, expiry) =
             (record.watchers.saturating_add(1), now_ms.saturating_add(MARK_TTL_MS));
-        self.store_mark(slot, hash, &MarkRecord { watchers, expiry, ..record });
+        self.store_watch_record(slot, hash, &WatchRecord { watchers, expiry, ..record });
     }
 
     /// Removes one watcher of the absent `key`. The last watcher also removes the record that tracks the key.
     pub fn remove_watcher(&mut self, slot: Slot, key: Name<'_>) {
-        let hash = self.stored_name(slot, key).hash();
-        let Some(record) = self.load_mark(slot, hash) else { return };
-        match record.watchers {
-            0 | 1 => self.remove_watch_mark(slot, hash),
+        let hash = self.key_name_after_swapdb(slot, key).hash();
+        let Some(record) = self.load_watch_record(slot, hash) else { return };
+        match record.watchers.saturating_sub(1) {
+            0 => self.remove_watch_mark(slot, hash),
             watchers => {
-                self.store_mark(slot, hash, &MarkRecord { watchers: watchers - 1, ..record });
+                self.store_watch_record(slot, hash, &WatchRecord { watchers, ..record });
             }
         }
     }
@@ -83,25 +84,26 @@ impl SlotTables {
     /// Removes the record that `WATCH` stored for the absent key with this hash, so that its watchers see a change.
     pub fn remove_watch_mark(&mut self, slot: Slot, hash: u64) {
         if !is_planted(PlantedBug::MarkOutlivesKey) {
-            self.raw_cursor(slot, Name::of_record(&watch_record_name(hash))).remove();
+            self.raw_cursor(slot, Name::of_internal_record(&watch_record_name(hash))).remove();
         }
     }
 
-    fn load_mark(&self, slot: Slot, hash: u64) -> Option<MarkRecord> {
-        let entry = self.live_entry(slot, Name::of_record(&watch_record_name(hash)))?;
+    fn load_watch_record(&self, slot: Slot, hash: u64) -> Option<WatchRecord> {
+        let entry = self.live_entry(slot, Name::of_internal_record(&watch_record_name(hash)))?;
         let (words, _) = entry.value().as_chunks();
         let &[command_position, watchers] = words else { return None };
         let [command_position, watchers] = [command_position, watchers].map(u32::from_le_bytes);
         let KeyMeta { version, expiry } = entry.meta();
-        Some(MarkRecord { mark: WatchMark { version, command_position }, watchers, expiry })
+        let watch_mark = WatchMark { key_version: version, command_position };
+        Some(WatchRecord { watch_mark, watchers, expiry })
     }
 
-    fn store_mark(&mut self, slot: Slot, hash: u64, record: &MarkRecord) {
-        let &MarkRecord { mark: WatchMark { version, command_position }, watchers, expiry } =
-            record;
+    fn store_watch_record(&mut self, slot: Slot, hash: u64, record: &WatchRecord) {
+        let WatchRecord { watch_mark, watchers, expiry } = *record;
+        let WatchMark { key_version: version, command_position } = watch_mark;
         let value = [command_position.to_le_bytes(), watchers.to_le_bytes()];
         let name = watch_record_name(hash);
-        let mut cursor = self.live_cursor(slot, Name::of_record(&name));
+        let mut cursor = self.live_key_cursor(slot, Name::of_internal_record(&name));
         cursor.put_with_meta(value.as_flattened(), KeyMeta { version, expiry });
     }
 }

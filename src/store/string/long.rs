@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use sunstar_meter as meter;
 
-use crate::encoding::content_hash::{of_length, of_sparse_bytes};
+use crate::encoding::content_hash::{of_sparse_bytes, of_string_length};
 use crate::tree::LazyFreeHandle;
 
 /// The block size. It is part of the snapshot and transfer format.
@@ -26,14 +26,14 @@ pub(super) const BLOCK_BYTES: usize = 16 << 10;
 pub(super) const PAGE_BLOCKS: usize = 128;
 
 /// The memory overheads of a long string and of each block.
-const STRING_OVERHEAD: u64 = 2 << 10;
+const LONG_STRING_OVERHEAD: u64 = 2 << 10;
 const BLOCK_OVERHEAD: u64 = 48;
 
 const EAGER_FREE_PAGES_MAX: usize = 2;
 
 pub(super) static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
 
-/// A block's bytes. They are allocated separately, because a leading reference count would need the next size class.
+/// A block's bytes. They are boxed, because sharing an allocation with the `Rc` counts would round its size up.
 #[derive(Clone)]
 pub(super) struct Block(pub(super) Box<[u8]>);
 
@@ -47,7 +47,7 @@ pub struct LongString {
     pages: Rc<Vec<Option<Rc<Page>>>>,
     pub(super) len: usize,
     block_hash_sum: u64,
-    lazy_free: LazyFreeHandle,
+    lazy_free_handle: LazyFreeHandle,
 }
 
 impl LongString {
@@ -77,18 +77,19 @@ impl LongString {
     /// Returns a hash of the content, independent of its write history. Takes constant time.
     #[inline]
     pub const fn hash(&self) -> u64 {
-        self.block_hash_sum.wrapping_add(of_length(self.len))
+        self.block_hash_sum.wrapping_add(of_string_length(self.len))
     }
 
     pub(crate) fn recomputed_hash(&self) -> u64 {
         let hash = |number| Some(of_sparse_bytes(number * BLOCK_BYTES, &self.block(number)?.0));
-        (0..self.block_count()).filter_map(hash).fold(of_length(self.len), u64::wrapping_add)
+        let hashes = (0..self.block_count()).filter_map(hash);
+        hashes.fold(of_string_length(self.len), u64::wrapping_add)
     }
 
     /// Estimates the memory use. Unallocated zero blocks count too, so writing to one never fails for lack of memory.
     #[inline]
     pub(crate) const fn memory_bytes(&self) -> u64 {
-        STRING_OVERHEAD + self.block_count() as u64 * (BLOCK_BYTES as u64 + BLOCK_OVERHEAD)
+        LONG_STRING_OVERHEAD + self.block_count() as u64 * (BLOCK_BYTES as u64 + BLOCK_OVERHEAD)
     }
 
     /// Returns the memory, in bytes, of the blocks that the clone `later` no longer shares.
@@ -140,7 +141,7 @@ impl LongString {
 
     /// Sets the queue that frees the string's pages after its last clone is dropped.
     pub(crate) fn set_lazy_free(&mut self, lazy_free: LazyFreeHandle) {
-        self.lazy_free = lazy_free;
+        self.lazy_free_handle = lazy_free;
     }
 
     pub(super) fn write_block(&mut self, number: usize, at: usize, bytes: &[u8]) {
@@ -203,7 +204,7 @@ impl Drop for LongString {
         for page in pages.drain(..).flatten().filter(|page| Rc::strong_count(page) == 1) {
             let unshared =
                 page.iter().flatten().filter(|block| Rc::strong_count(block) == 1).count();
-            self.lazy_free.discard_opaque(page, unshared.max(1));
+            self.lazy_free_handle.discard_allocation(page, unshared.max(1));
         }
     }
 }

@@ -7,14 +7,14 @@ use sunstar_base::limits::VALUE_MAX;
 
 use super::long::{BLOCK_BYTES, LongString, ZEROS};
 use crate::encoding::Reader;
-use crate::encoding::content_hash::{of_length, of_sparse_bytes};
+use crate::encoding::content_hash::{of_sparse_bytes, of_string_length};
 
 /// A validated part of an encoded long string.
 #[derive(Clone, Copy)]
 pub(crate) struct StringPart<'a> {
-    /// The string's length after this serialized segment is loaded, and the number of bytes by which it grows.
+    /// The string's total length once this part is loaded, and how many of those bytes this part adds.
     len: usize,
-    added_len: usize,
+    string_growth_bytes: usize,
     blocks: &'a [u8],
 }
 
@@ -22,13 +22,14 @@ impl<'a> StringPart<'a> {
     /// Parses and validates an untrusted part.
     pub(crate) fn read(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(bytes);
-        let (len, added_len, blocks) = (take_u32(&mut reader)?, take_u32(&mut reader)?, reader.0);
+        let (len, string_growth_bytes, blocks) =
+            (take_u32(&mut reader)?, take_u32(&mut reader)?, reader.0);
         while !reader.0.is_empty() {
             take_block(&mut reader).filter(|(number, bytes)| {
                 bytes.len() <= BLOCK_BYTES && number * BLOCK_BYTES + bytes.len().max(1) <= len
             })?;
         }
-        (len > VALUE_MAX).then_some(Self { len, added_len, blocks })
+        (len > VALUE_MAX).then_some(Self { len, string_growth_bytes, blocks })
     }
 
     /// Parses a part that was already validated or was encoded locally.
@@ -36,11 +37,11 @@ impl<'a> StringPart<'a> {
         Self::read(bytes).expect("the part was checked")
     }
 
-    /// Returns this part's contribution to the string's hash, assuming that it replaces no block.
+    /// Returns what this chunk adds to the whole string's hash, provided that it overwrites no existing data.
     pub(crate) fn hash(self) -> u64 {
         let hashes =
             self.blocks().map(|(number, bytes)| of_sparse_bytes(number * BLOCK_BYTES, bytes));
-        hashes.fold(of_length(self.added_len), u64::wrapping_add)
+        hashes.fold(of_string_length(self.string_growth_bytes), u64::wrapping_add)
     }
 
     /// The length of the string once the part is applied.
@@ -70,7 +71,7 @@ impl LongString {
 
     /// Encodes the blocks from `first` on that differ from `earlier` (`None`: an empty string), at least one if any
     /// differs. Also returns the block to resume at, if any.
-    pub(crate) fn encode_part(
+    pub(crate) fn encode_next_part(
         &self,
         earlier: Option<&Self>,
         first: usize,

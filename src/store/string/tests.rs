@@ -10,7 +10,7 @@ fn apply_diff(copy: &mut LongString, earlier: Option<&LongString>, later: &LongS
     let (mut next, mut bytes, mut hash) = (Some(0), 0, 0_u64);
     while let Some(first) = next {
         let written;
-        (written, next) = later.encode_part(earlier, first, 20_000);
+        (written, next) = later.encode_next_part(earlier, first, 20_000);
         assert!(written.len() < 20_000 + BLOCK_BYTES + 8);
         let part = StringPart::read(&written).expect("as it was written");
         copy.apply_part(part);
@@ -58,7 +58,7 @@ fn a_string_its_clones_and_its_copies_match_a_vector() {
                 }
                 let rebuilt = LongString::from_bytes(&model);
                 assert_eq!(rebuilt.hash(), string.hash(), "{seed} {step}");
-                let encode = |it: &LongString| it.encode_part(None, 0, usize::MAX);
+                let encode = |it: &LongString| it.encode_next_part(None, 0, usize::MAX);
                 assert!(encode(&rebuilt) == encode(&string));
                 earlier = (string.clone(), model.clone());
             }
@@ -77,9 +77,9 @@ fn a_change_copies_and_sends_one_block() {
 }
 
 #[test]
-fn a_copy_grows_with_its_parts() {
+fn a_long_string_copy_grows_as_its_chunks_are_applied() {
     let (string, mut copy) = (LongString::from_bytes(&vec![7; 3 << 20]), LongString::new());
-    copy.apply_part(StringPart::parse_trusted(&string.encode_part(None, 0, 2 << 20).0));
+    copy.apply_part(StringPart::parse_trusted(&string.encode_next_part(None, 0, 2 << 20).0));
     assert_eq!(copy.len(), 2 << 20);
 }
 
@@ -114,7 +114,7 @@ fn a_malformed_part_is_refused() {
 #[test]
 fn a_dropped_string_is_freed_incrementally() {
     let (garbage, mut string) = (LazyFreeQueue::default(), LongString::new());
-    string.set_lazy_free(garbage.lazy_free());
+    string.set_lazy_free(garbage.lazy_free_handle());
     (0..5 * PAGE_BLOCKS).for_each(|number| string.write_at(number * BLOCK_BYTES, b"x"));
     let clone = string.clone();
     drop(string);

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::{iter, mem};
 
 use crate::allocation::allocated_size;
-use crate::collection::{Kind, Large};
+use crate::collection::{Kind, LargeCollection};
 use crate::string::LongString;
 
 /// The inline capacity in bytes. An expiry uses the last [`EXPIRY_BYTES`] of it.
@@ -29,9 +29,9 @@ const RC_HEADER_BYTES: usize = 2 * size_of::<usize>();
 
 const _: () = assert!(size_of::<CompactEntry>() == 40, "tag, lengths and bytes share five words");
 
-/// An entry's storage: `key` bytes of key, followed by the content up to `end`. `kind` is `None` for a string.
+/// A key and its value: the first `key` bytes are the key, and the value runs to `end`. A string has no `kind`.
 ///
-/// There is no space for a has-expiry flag, so the owner tracks that and passes the expiry (0: none) to each change.
+/// No flag here says whether there is an expiry, for lack of space. So each change is passed the expiry (0: none).
 #[derive(Clone)]
 pub(crate) enum CompactEntry {
     Inline { kind: Option<Kind>, database: u8, key: u8, end: u8, bytes: [u8; INLINE_MAX] },
@@ -43,7 +43,7 @@ pub(crate) enum CompactEntry {
 /// A large value that is stored apart from its key and shared between clones. The entry's content is then empty.
 #[derive(Clone)]
 pub(crate) enum BigValue {
-    Collection(Large),
+    Collection(LargeCollection),
     String(LongString),
 }
 
@@ -102,7 +102,7 @@ impl CompactEntry {
     pub(crate) const fn expiry(&self) -> u64 {
         match self {
             Self::Inline { bytes, .. } => {
-                u64::from_le_bytes(*bytes.last_chunk().expect(TTL_FITS_MSG))
+                u64::from_le_bytes(*bytes.last_chunk().expect(EXPIRY_FITS_INLINE_PANIC_MSG))
             }
             Self::Heap { expiry, .. }
             | Self::Counted { expiry, .. }
@@ -176,7 +176,7 @@ impl CompactEntry {
     }
 
     /// Takes out the large collection or long string. The next call must be [`Self::set`] or [`Self::set_big_value`].
-    pub(crate) fn take_shared(&mut self) -> Option<BigValue> {
+    pub(crate) fn take_big_value(&mut self) -> Option<BigValue> {
         Some(mem::replace(self.big_value_mut()?, BigValue::String(LongString::new())))
     }
 
@@ -311,8 +311,8 @@ impl CompactEntry {
     }
 }
 
-/// Returns whether storage of this size is reference-counted. The counts must fit in the allocator's padding, because
-/// the memory estimate by which replicas reject commands excludes them.
+/// Whether a buffer of this size is stored in an `Rc`. The `Rc` header must fit in the bytes by which the allocator
+/// rounds up anyway, because the estimate used for the memory limit does not count it.
 fn is_ref_counted(capacity: usize) -> bool {
     capacity >= REF_COUNTED_BYTES_MIN
         && (capacity + RC_HEADER_BYTES) as u64 <= allocated_size(capacity as u64)
@@ -323,18 +323,18 @@ fn is_sole_owner(storage: &Rc<[u8]>) -> bool {
     Rc::strong_count(storage) == 1
 }
 
-const TTL_FITS_MSG: &str = "an expiry is shorter than what is held in place";
+const EXPIRY_FITS_INLINE_PANIC_MSG: &str = "an expiry is shorter than what is held in place";
 
 #[inline]
 const fn fits_inline(bytes: usize, expiry: u64) -> bool {
     bytes <= if expiry == 0 { INLINE_MAX } else { INLINE_MAX - EXPIRY_BYTES }
 }
 
-/// Stores a non-zero expiry in the last inline bytes. Otherwise leaves them, because they may be content.
+/// Writes `expiry` into the last 8 bytes. If it is 0 (no TTL), writes nothing, as they may hold the key or value.
 #[inline]
 const fn write_expiry(bytes: &mut [u8; INLINE_MAX], expiry: u64) {
     if expiry != 0 {
-        *bytes.last_chunk_mut().expect(TTL_FITS_MSG) = expiry.to_le_bytes();
+        *bytes.last_chunk_mut().expect(EXPIRY_FITS_INLINE_PANIC_MSG) = expiry.to_le_bytes();
     }
 }
 
@@ -367,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn holds_what_a_vector_would() {
+    fn a_compact_entry_matches_a_vec_model_under_random_edits() {
         let mut rng = fastrand::Rng::with_seed(7);
         let (mut compact, mut model) = (CompactEntry::new(None, b"key", b"", 0), Vec::new());
         let (mut expiry, mut kept) = (0, (compact.clone(), Vec::new()));
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn clones_share_long_storage_if_that_takes_no_more_memory() {
+    fn clones_share_a_long_value_unless_the_refcount_enlarges_its_allocation() {
         let is_shared = |length| {
             let compact = CompactEntry::new(None, &[1; 16], &vec![2; length], 0);
             compact.clone().shares_storage(&compact)

@@ -38,7 +38,7 @@ impl ExpiryKey {
         if deadline == 0 { Self::NEVER } else { Self { deadline, hash } }
     }
 
-    fn into_option(self) -> Option<Self> {
+    fn none_if_never(self) -> Option<Self> {
         (self != Self::NEVER).then_some(self)
     }
 }
@@ -57,12 +57,12 @@ pub(super) fn first_expiry(entries: &[Entry]) -> Option<ExpiryKey> {
     tied.map(|entry| ExpiryKey { deadline, hash: entry.hash() }).min()
 }
 
-pub(super) fn first_expiry_where(
+pub(super) fn first_matching_expiry(
     entries: &[Entry],
     filter: &dyn Fn(ExpiryKey) -> bool,
 ) -> Option<ExpiryKey> {
     let all = entries.iter().map(|it| ExpiryKey::new(it.deadlines().earliest(), it.hash()));
-    all.filter_map(ExpiryKey::into_option).filter(|&due| filter(due)).min()
+    all.filter_map(ExpiryKey::none_if_never).filter(|&due| filter(due)).min()
 }
 
 impl ExpiryTree {
@@ -73,7 +73,7 @@ impl ExpiryTree {
     }
 
     pub(super) fn earliest(&self) -> Option<ExpiryKey> {
-        self.nodes.get(1)?.into_option()
+        self.nodes.get(1)?.none_if_never()
     }
 
     /// Returns the earliest expiry in `block`, or `NEVER` if it has none.
@@ -95,9 +95,10 @@ impl ExpiryTree {
     ) {
         let first = self.earliest_in_block(block);
         if ExpiryKey::new(new, hash) < first {
-            self.set(block, ExpiryKey::new(new, hash));
+            self.set_earliest_in_block(block, ExpiryKey::new(new, hash));
         } else if old != 0 && ExpiryKey::new(old, hash) == first {
-            self.set(block, first_expiry(entries()).unwrap_or(ExpiryKey::NEVER));
+            let earliest = first_expiry(entries()).unwrap_or(ExpiryKey::NEVER);
+            self.set_earliest_in_block(block, earliest);
         }
     }
 
@@ -113,18 +114,18 @@ impl ExpiryTree {
                 continue;
             }
             if let Some(block) = node.checked_sub(self.leaf_count()) {
-                best = best
-                    .min(first_expiry_where(entries(block), filter).unwrap_or(ExpiryKey::NEVER));
+                let earliest = first_matching_expiry(entries(block), filter);
+                best = best.min(earliest.unwrap_or(ExpiryKey::NEVER));
             } else {
                 let earlier = 2 * node + usize::from(self.nodes[2 * node + 1] == self.nodes[node]);
                 open.extend([earlier ^ 1, earlier]);
             }
         }
-        best.into_option()
+        best.none_if_never()
     }
 
     /// Picks a table block that contains an expiring entry, using the bits of a random number.
-    pub(super) fn random_block(&self, mut draw: u64) -> Option<usize> {
+    pub(super) fn random_block_with_expiry(&self, mut draw: u64) -> Option<usize> {
         self.earliest()?;
         let mut node = 1;
         while node < self.leaf_count() {
@@ -142,13 +143,13 @@ impl ExpiryTree {
         }
     }
 
-    /// Returns the number of leaves, which is the capacity in blocks.
+    /// Returns the number of leaves in the tree. Each leaf tracks the earliest expiry in one block of the table.
     #[inline]
     const fn leaf_count(&self) -> usize {
         self.nodes.len() / 2
     }
 
-    fn set(&mut self, block: usize, first: ExpiryKey) {
+    fn set_earliest_in_block(&mut self, block: usize, first: ExpiryKey) {
         if block >= self.leaf_count() {
             self.resize((block + 1).next_power_of_two());
         }
@@ -184,7 +185,7 @@ mod tests {
                 let key = rng.u64(..keys).to_le_bytes();
                 // Use few distinct deadlines, so that many entries share one.
                 let (name, meta) =
-                    (Name::of_key(&key), KeyMeta { version: 1, expiry: rng.u64(..9) });
+                    (Name::of_user_key(&key), KeyMeta { version: 1, expiry: rng.u64(..9) });
                 match table.find(name.hash(), name) {
                     Some(at) if rng.u8(..8) == 0 => {
                         let entry = table.remove(at);
@@ -207,7 +208,7 @@ mod tests {
                 assert_eq!(table.first_expiry(), first, "{keys} keys, step {step}");
                 assert_eq!(table.first_deadline(), first.map_or(0, |it| it.deadline));
                 let first_fitting = all.into_iter().filter(|&it| filter(it)).min();
-                assert_eq!(table.first_expiry_where(&filter), first_fitting);
+                assert_eq!(table.first_matching_expiry(&filter), first_fitting);
                 let any =
                     table.random_expiring_entry(rng.u64(..)).map(|at| table.entry(at).unwrap());
                 assert_eq!(any.map(|it| it.expiry() != 0), first.map(|_| true));

@@ -7,8 +7,9 @@ use sunstar_base::limits::{DATABASES, VALUE_MAX};
 use super::compact::{BigValue, CompactEntry, EXPIRY_BYTES};
 use super::records;
 use crate::allocation::MemoryCost;
+use crate::collection::LargeCollectionRef::{BorrowedMut, ReadOnly};
 use crate::collection::{
-    Collection, DiffCursor, Kind, Large, LargeRef, PART_BYTES_MAX, Storage, ValueFormat,
+    Collection, Kind, LargeCollection, PART_BYTES_MAX, Storage, ValueDiffCursor, ValueFormat,
     encode_string_part, hash_of_string, keyed_hash,
 };
 use crate::encoding::content_hash;
@@ -25,17 +26,17 @@ const RECORD_HASH_SEED: u64 = 0x2545_f491_4f6c_dd1d;
 pub struct Entry {
     /// The key, the value and the expiry. A key without an expiry uses no extra space for one.
     bytes: CompactEntry,
-    /// The version, combined with `EXPIRES_BIT` and `RECORD_BIT`.
+    /// The version, combined with `EXPIRES_BIT` and `INTERNAL_RECORD_BIT`.
     pub(super) version_and_flags: u64,
 }
 
 const EXPIRES_BIT: u64 = 1 << 63;
 
 /// The flag that marks an entry as an internal record instead of a user key.
-const RECORD_BIT: u64 = 1 << 62;
+const INTERNAL_RECORD_BIT: u64 = 1 << 62;
 
 /// The exclusive upper bound of key versions. It is too large for any Raft log to reach in practice.
-pub const KEY_VERSION_END: u64 = RECORD_BIT;
+pub const KEY_VERSION_END: u64 = INTERNAL_RECORD_BIT;
 
 const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 
@@ -44,7 +45,7 @@ const _: () = assert!(size_of::<Entry>() == 48, "a run of bytes and a stamp");
 pub struct KeyMeta {
     /// Identifies the log entry that last changed the key, in the group that owned the slot then. Below `KEY_VERSION_END`.
     pub version: u64,
-    /// The time on its slot's clock at which the key expires, in milliseconds since the Unix epoch. Zero means never.
+    /// When the key expires, in Unix milliseconds, or 0 for never. Each slot has its own clock to compare this with.
     pub expiry: u64,
 }
 
@@ -52,7 +53,7 @@ pub struct KeyMeta {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadlines {
     pub(crate) expiry: u64,
-    pub(crate) first_field: u64,
+    pub(crate) first_field_deadline: u64,
 }
 
 /// An entry's full name: its key, its database, and whether it is an internal record.
@@ -72,8 +73,8 @@ impl Entry {
     pub(crate) fn new(name: Name<'_>, value: &[u8], meta: KeyMeta) -> Self {
         let bytes =
             CompactEntry::new(None, name.key, value, meta.expiry).with_database(name.database);
-        let mut entry =
-            Self { bytes, version_and_flags: if name.is_internal { RECORD_BIT } else { 0 } };
+        let version_and_flags = if name.is_internal { INTERNAL_RECORD_BIT } else { 0 };
+        let mut entry = Self { bytes, version_and_flags };
         entry.set_version_and_flags(meta);
         entry
     }
@@ -84,14 +85,14 @@ impl Entry {
         self.bytes.key()
     }
 
-    /// Returns a short string or a packed collection. Use [`Self::text`] if the string may be long.
+    /// Returns a short string or a packed collection. Use [`Self::as_string`] if the string may be long.
     #[inline]
     pub fn value(&self) -> &[u8] {
-        debug_assert!(self.as_long().is_none(), "a long string is read as a short one");
+        debug_assert!(self.as_long_string().is_none(), "a long string is read as a short one");
         self.embedded_value()
     }
 
-    /// Returns the value bytes stored with the key, which are empty for a shared value.
+    /// Returns the value if it is stored inline with the key, or no bytes for a large value that is stored separately.
     #[inline]
     fn embedded_value(&self) -> &[u8] {
         self.bytes.content()
@@ -100,19 +101,21 @@ impl Entry {
     /// Returns the key together with its database and record flag.
     #[inline]
     pub fn name(&self) -> Name<'_> {
-        Name { key: self.key(), is_internal: self.is_record(), database: self.bytes.database() }
+        let is_internal = self.is_internal_record();
+        Name { key: self.key(), is_internal, database: self.bytes.database() }
     }
 
     /// Returns whether this is a user key stored under database number `stored`.
     #[inline]
-    pub const fn is_key_in(&self, stored: u8) -> bool {
-        !self.is_record() && self.bytes.database() == stored
+    pub const fn is_user_key_in_database(&self, stored: u8) -> bool {
+        !self.is_internal_record() && self.bytes.database() == stored
     }
 
     /// Returns the entry's version and expiry.
     #[inline]
     pub const fn meta(&self) -> KeyMeta {
-        KeyMeta { version: self.version_and_flags & (KEY_VERSION_END - 1), expiry: self.expiry() }
+        let version = self.version_and_flags & (KEY_VERSION_END - 1);
+        KeyMeta { version, expiry: self.expiry() }
     }
 
     /// Returns the entry's expiry time, or 0 if it has none.
@@ -124,7 +127,7 @@ impl Entry {
     /// Returns when the entry expires or loses its last hash field, whichever is earlier. Zero means never.
     #[inline]
     pub(crate) fn effective_expiry(&self) -> u64 {
-        match (self.expiry(), self.expiring_hash().and_then(Large::last_deadline)) {
+        match (self.expiry(), self.expiring_hash().and_then(LargeCollection::last_field_deadline)) {
             (expiry, None) => expiry,
             (0, Some(last)) => last,
             (expiry, Some(last)) => expiry.min(last),
@@ -140,21 +143,21 @@ impl Entry {
     /// Returns the entry's expiry and its earliest field deadline.
     #[inline]
     pub(crate) fn deadlines(&self) -> Deadlines {
-        Deadlines { expiry: self.expiry(), first_field: self.first_field_deadline() }
+        Deadlines { expiry: self.expiry(), first_field_deadline: self.first_field_deadline() }
     }
 
-    /// Returns the value if it is a hash with expiring fields. Excludes internal records, whose deadlines use another
-    /// slot's clock.
+    /// Returns the value if it is a user's hash with expiring fields. A hash in an internal record is excluded, because
+    /// it comes from another slot and its expiry times are by that slot's clock.
     #[inline]
-    pub(crate) fn expiring_hash(&self) -> Option<&Large> {
-        self.as_large()
-            .filter(|it| it.kind() == Kind::Hash && !self.is_record() && it.has_deadlines())
+    pub(crate) fn expiring_hash(&self) -> Option<&LargeCollection> {
+        let hash = self.as_large().filter(|it| it.kind() == Kind::Hash);
+        hash.filter(|it| !self.is_internal_record() && it.has_deadlines())
     }
 
     /// Returns whether this is an internal record instead of a user key.
     #[inline]
-    pub const fn is_record(&self) -> bool {
-        self.version_and_flags & RECORD_BIT != 0
+    pub const fn is_internal_record(&self) -> bool {
+        self.version_and_flags & INTERNAL_RECORD_BIT != 0
     }
 
     #[inline]
@@ -178,7 +181,7 @@ impl Entry {
     /// Loads both cache lines that the entry may span into the CPU cache. The returned number has no meaning.
     #[inline]
     pub(crate) fn prefetch(&self) -> usize {
-        usize::from(self.is_record()) ^ usize::from(self.bytes.is_inline())
+        usize::from(self.is_internal_record()) ^ usize::from(self.bytes.is_inline())
     }
 
     /// Returns whether the value is a large collection or a long string.
@@ -201,11 +204,11 @@ impl Entry {
     /// Replaces the value, version and expiry.
     #[inline]
     pub(crate) fn set(&mut self, value: &[u8], meta: KeyMeta) {
-        self.set_with_kind(None, value, meta);
+        self.set_typed_value(None, value, meta);
     }
 
     #[inline]
-    fn set_with_kind(&mut self, kind: Option<Kind>, value: &[u8], meta: KeyMeta) {
+    fn set_typed_value(&mut self, kind: Option<Kind>, value: &[u8], meta: KeyMeta) {
         self.bytes.set(kind, value, meta.expiry);
         self.set_version_and_flags(meta);
     }
@@ -223,15 +226,15 @@ impl Entry {
 
     /// The value, if it is a string.
     #[inline]
-    pub fn text(&self) -> Option<StrRef<'_>> {
+    pub fn as_string(&self) -> Option<StrRef<'_>> {
         self.kind().is_none().then(|| {
-            self.as_long().map_or_else(|| StrRef::Short(self.embedded_value()), StrRef::Long)
+            self.as_long_string().map_or_else(|| StrRef::Short(self.embedded_value()), StrRef::Long)
         })
     }
 
     /// The value, if it is a long string.
     #[inline]
-    pub fn as_long(&self) -> Option<&LongString> {
+    pub fn as_long_string(&self) -> Option<&LongString> {
         let BigValue::String(string) = self.bytes.big_value()? else { return None };
         Some(string)
     }
@@ -242,14 +245,14 @@ impl Entry {
     }
 
     #[inline]
-    pub(crate) fn as_large(&self) -> Option<&Large> {
+    pub(crate) fn as_large(&self) -> Option<&LargeCollection> {
         let BigValue::Collection(large) = self.bytes.big_value()? else { return None };
         Some(large)
     }
 
     /// Returns the number of elements if the value is a large collection.
     pub fn large_collection_len(&self) -> Option<usize> {
-        self.as_large().map(Large::len)
+        self.as_large().map(LargeCollection::len)
     }
 
     /// The memory of a value that its clones share: a large collection or a long string.
@@ -258,7 +261,9 @@ impl Entry {
         match self.bytes.big_value() {
             None => MemoryCost::default(),
             Some(BigValue::Collection(large)) => large.memory_cost(),
-            Some(BigValue::String(string)) => MemoryCost::same_as_legacy(string.memory_bytes()),
+            Some(BigValue::String(string)) => {
+                MemoryCost::same_in_all_versions(string.memory_bytes())
+            }
         }
     }
 
@@ -266,24 +271,22 @@ impl Entry {
     #[inline]
     pub fn collection(&self) -> Option<Collection<'_>> {
         Some(match self.as_large() {
-            Some(large) => {
-                Collection::with_storage(large.kind(), Storage::Large(LargeRef::Shared(large)))
-            }
+            Some(large) => Collection::with_storage(large.kind(), Storage::Large(ReadOnly(large))),
             None => Collection::from_packed(self.kind()?, self.value()),
         })
     }
 
     #[inline]
-    pub(crate) fn large_collection_mut(&mut self) -> Option<&mut Large> {
+    pub(crate) fn large_collection_mut(&mut self) -> Option<&mut LargeCollection> {
         let BigValue::Collection(it) = self.bytes.big_value_mut()? else { return None };
         Some(it)
     }
 
     /// Returns a `Collection` that edits a large value in place.
     #[inline]
-    pub(crate) fn edit_large(&mut self) -> Option<Collection<'_>> {
+    pub(crate) fn edit_large_collection(&mut self) -> Option<Collection<'_>> {
         let large = self.large_collection_mut()?;
-        Some(Collection::with_storage(large.kind(), Storage::Large(LargeRef::InPlace(large))))
+        Some(Collection::with_storage(large.kind(), Storage::Large(BorrowedMut(large))))
     }
 
     pub(crate) fn set_collection(
@@ -294,21 +297,26 @@ impl Entry {
     ) {
         let kind = collection.kind();
         match collection.into_storage() {
-            Storage::Packed(bytes) => self.set_with_kind(Some(kind), &bytes, meta),
+            Storage::Packed(bytes) => self.set_typed_value(Some(kind), &bytes, meta),
             Storage::Large(large) => {
-                self.set_large_collection(Large::clone(&large), meta, lazy_free);
+                self.set_large_collection(LargeCollection::clone(&large), meta, lazy_free);
             }
         }
     }
 
-    fn set_large_collection(&mut self, mut large: Large, meta: KeyMeta, lazy_free: LazyFreeHandle) {
+    fn set_large_collection(
+        &mut self,
+        mut large: LargeCollection,
+        meta: KeyMeta,
+        lazy_free: LazyFreeHandle,
+    ) {
         large.set_lazy_free(lazy_free);
         self.bytes.set_big_value(BigValue::Collection(large), meta.expiry);
         self.set_version_and_flags(meta);
     }
 
-    /// Sets the value to a string longer than [`Name::short_string_max`].
-    pub(crate) fn set_long(
+    /// Sets the value to a string longer than [`Name::short_string_bytes_max`].
+    pub(crate) fn set_long_string(
         &mut self,
         mut string: LongString,
         meta: KeyMeta,
@@ -319,7 +327,7 @@ impl Entry {
         self.set_version_and_flags(meta);
     }
 
-    /// Creates an entry without a key from one segment of a value's [transfer encoding](Self::encode_part).
+    /// Creates an entry without a key from one segment of a value's [transfer encoding](Self::encode_next_part).
     pub fn from_part(format: ValueFormat, value: &[u8]) -> Self {
         Self::from_parts([(format, value)])
     }
@@ -341,14 +349,14 @@ impl Entry {
         meta: KeyMeta,
         lazy_free: LazyFreeHandle,
     ) {
-        let existing = if format.is_continuation() { self.bytes.take_shared() } else { None };
+        let existing = if format.is_continuation() { self.bytes.take_big_value() } else { None };
         match format {
             ValueFormat::String => self.set(value, meta),
-            ValueFormat::Packed(kind) => self.set_with_kind(Some(kind), value, meta),
+            ValueFormat::Packed(kind) => self.set_typed_value(Some(kind), value, meta),
             ValueFormat::FirstPart(kind) | ValueFormat::NextPart(kind) => {
                 let mut large = match existing {
                     Some(BigValue::Collection(existing)) if existing.kind() == kind => existing,
-                    _ => Large::new(kind),
+                    _ => LargeCollection::new(kind),
                 };
                 large.apply_part(value);
                 self.set_large_collection(large, meta, lazy_free);
@@ -359,33 +367,33 @@ impl Entry {
                     _ => LongString::new(),
                 };
                 string.apply_part(StringPart::parse_trusted(value));
-                self.set_long(string, meta, lazy_free);
+                self.set_long_string(string, meta, lazy_free);
             }
         }
     }
 
-    /// Encodes the value's next part for a snapshot or slot transfer, and returns where to continue. A large value is
-    /// split into parts of about `about_bytes`, which hold only its differences from `earlier`.
+    /// Encodes the value's next chunk for a snapshot or slot migration, and returns where to continue. A large value is
+    /// split into chunks of about `about_bytes`. Given an `earlier` version, they hold only what has changed since.
     #[inline]
-    pub fn encode_part(
+    pub fn encode_next_part(
         &self,
         earlier: Option<&Self>,
-        at: DiffCursor,
+        at: ValueDiffCursor,
         about_bytes: usize,
-    ) -> (ValueFormat, Cow<'_, [u8]>, Option<DiffCursor>) {
+    ) -> (ValueFormat, Cow<'_, [u8]>, Option<ValueDiffCursor>) {
         let (format, part, next) = match self.bytes.big_value() {
             None => return (self.value_encoding(), self.embedded_value().into(), None),
             Some(BigValue::Collection(large)) => {
-                large.encode_part(earlier.and_then(Self::as_large), at, about_bytes)
+                large.encode_next_part(earlier.and_then(Self::as_large), at, about_bytes)
             }
             Some(BigValue::String(string)) => {
-                encode_string_part(string, earlier.and_then(Self::as_long), at, about_bytes)
+                encode_string_part(string, earlier.and_then(Self::as_long_string), at, about_bytes)
             }
         };
         (format, part.into(), next)
     }
 
-    /// Returns the encoding form of a short string or small collection.
+    /// Returns the format of the value's bytes: a plain string, or a small collection packed into one buffer.
     #[inline]
     fn value_encoding(&self) -> ValueFormat {
         self.kind().map_or(ValueFormat::String, ValueFormat::Packed)
@@ -426,7 +434,7 @@ impl Entry {
     fn set_version_and_flags(&mut self, KeyMeta { version, expiry }: KeyMeta) {
         assert!(version < KEY_VERSION_END, "version {version}");
         let expires = if expiry == 0 { 0 } else { EXPIRES_BIT };
-        self.version_and_flags = version | expires | self.version_and_flags & RECORD_BIT;
+        self.version_and_flags = version | expires | self.version_and_flags & INTERNAL_RECORD_BIT;
     }
 
     /// Returns the hash of the entry's name.
@@ -442,12 +450,13 @@ impl Entry {
     /// Like `content_hash`, with a precomputed name hash.
     #[inline]
     pub(crate) fn content_hash_seeded(&self, hash: u64) -> u64 {
-        self.content_hash_with(hash, Large::hash, LongString::hash)
+        self.content_hash_with(hash, LargeCollection::hash, LongString::hash)
     }
 
     /// Recomputes the content hash from every element.
     pub fn recomputed_content_hash(&self) -> u64 {
-        self.content_hash_with(self.hash(), Large::recomputed_hash, LongString::recomputed_hash)
+        let hash = self.hash();
+        self.content_hash_with(hash, LargeCollection::recomputed_hash, LongString::recomputed_hash)
     }
 
     #[inline(always)]
@@ -458,7 +467,7 @@ impl Entry {
     fn content_hash_with(
         &self,
         hash: u64,
-        hash_large: impl Fn(&Large) -> u64,
+        hash_large: impl Fn(&LargeCollection) -> u64,
         hash_long: impl Fn(&LongString) -> u64,
     ) -> u64 {
         let value = match self.bytes.big_value() {
@@ -479,8 +488,9 @@ impl Entry {
     /// Returns whether `other`, an entry with the same name, has the same value, version and expiry.
     pub(crate) fn has_same_content(&self, other: &Self) -> bool {
         let summary = |it: &Self| {
-            let shared = (it.as_large().map(Large::hash), it.as_long().map(LongString::hash));
-            (it.version_and_flags, it.expiry(), it.kind(), shared)
+            let collection_hash = it.as_large().map(LargeCollection::hash);
+            let string_hash = it.as_long_string().map(LongString::hash);
+            (it.version_and_flags, it.expiry(), it.kind(), collection_hash, string_hash)
         };
         summary(self) == summary(other) && self.bytes.content() == other.bytes.content()
     }
@@ -490,35 +500,35 @@ impl Deadlines {
     /// Returns the earlier of the two deadlines, or 0 if neither is set.
     #[inline]
     pub(crate) fn earliest(self) -> u64 {
-        self.expiry.wrapping_sub(1).min(self.first_field.wrapping_sub(1)).wrapping_add(1)
+        self.expiry.wrapping_sub(1).min(self.first_field_deadline.wrapping_sub(1)).wrapping_add(1)
     }
 }
 
 impl<'a> Name<'a> {
-    /// Flags of an encoded name: it belongs to an internal record, or it starts with a database number.
-    pub(crate) const RECORD_FLAG: u8 = 1;
-    const DATABASE_FLAG: u8 = 0x80;
-    pub(crate) const FLAGS_MASK: u8 = Self::RECORD_FLAG | Self::DATABASE_FLAG;
+    /// Flag bits of an encoded key. The first marks an internal record; the second, a leading database number.
+    pub(crate) const INTERNAL_RECORD_FLAG: u8 = 1;
+    const HAS_DB_NUMBER_FLAG: u8 = 0x80;
+    pub(crate) const FLAGS_MASK: u8 = Self::INTERNAL_RECORD_FLAG | Self::HAS_DB_NUMBER_FLAG;
 
     /// Returns the name of a user key in database 0.
     #[inline]
-    pub const fn of_key(key: &'a [u8]) -> Self {
+    pub const fn of_user_key(key: &'a [u8]) -> Self {
         Self { key, is_internal: false, database: 0 }
     }
 
     /// Returns the name of an internal record.
     #[inline]
-    pub const fn of_record(key: &'a [u8]) -> Self {
+    pub const fn of_internal_record(key: &'a [u8]) -> Self {
         Self { key, is_internal: true, database: 0 }
     }
 
-    /// Decodes an entry name that [`Self::write`] encoded.
-    pub fn read(flags: u8, bytes: &'a [u8]) -> Option<Self> {
+    /// Decodes an entry name that [`Self::encode`] encoded.
+    pub fn decode(flags: u8, bytes: &'a [u8]) -> Option<Self> {
         match (flags & Self::FLAGS_MASK, bytes) {
-            (0, key) => Some(Self::of_key(key)),
-            (Self::RECORD_FLAG, key) => Some(Self::of_record(key)),
-            (Self::DATABASE_FLAG, &[database @ 1..DATABASES, ref key @ ..]) => {
-                Some(Self { database, ..Self::of_key(key) })
+            (0, key) => Some(Self::of_user_key(key)),
+            (Self::INTERNAL_RECORD_FLAG, key) => Some(Self::of_internal_record(key)),
+            (Self::HAS_DB_NUMBER_FLAG, &[database @ 1..DATABASES, ref key @ ..]) => {
+                Some(Self { database, ..Self::of_user_key(key) })
             }
             _ => None,
         }
@@ -526,24 +536,24 @@ impl<'a> Name<'a> {
 
     /// Encodes the name for a snapshot or slot transfer.
     #[inline]
-    pub fn write(&self, out: &mut Vec<u8>) {
+    pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend((self.database != 0).then_some(self.database));
         out.extend_from_slice(self.key);
     }
 
-    /// How many bytes [`Self::write`] appends.
+    /// How many bytes [`Self::encode`] appends.
     #[inline]
-    pub fn written_len(&self) -> usize {
+    pub fn encoded_len(&self) -> usize {
         usize::from(self.database != 0) + self.key.len()
     }
 
-    /// Returns the flags that [`Self::read`] needs to decode this name.
+    /// Returns the flags that [`Self::decode`] needs to decode this name.
     #[inline]
-    pub const fn flags(&self) -> u8 {
+    pub const fn encoding_flags(&self) -> u8 {
         match self.database {
-            _ if self.is_internal => Self::RECORD_FLAG,
+            _ if self.is_internal => Self::INTERNAL_RECORD_FLAG,
             0 => 0,
-            _ => Self::DATABASE_FLAG,
+            _ => Self::HAS_DB_NUMBER_FLAG,
         }
     }
 
@@ -559,15 +569,15 @@ impl<'a> Name<'a> {
         format.hash(key, value).wrapping_add(stamp)
     }
 
-    /// Returns the size above which a string under this name is stored as a long string. All strings of cluster
-    /// versions 1 to 3 are within it, so they keep their hashes and formats.
+    /// Returns the size above which this key's string value is split into blocks (`LongString`). Cluster versions 1 to
+    /// 3 allowed no longer strings, so the hashes and formats of their data do not change.
     #[inline]
-    pub(crate) const fn short_string_max(&self) -> usize {
+    pub(crate) const fn short_string_bytes_max(&self) -> usize {
         if self.is_internal { PART_BYTES_MAX } else { VALUE_MAX }
     }
 
     /// Returns whether this names a transient record, such as that of a `WATCH`, a blocked client or a lock.
-    pub fn is_transient(&self) -> bool {
+    pub fn is_transient_record(&self) -> bool {
         self.is_internal && records::is_transient_record(self.key)
     }
 

@@ -6,7 +6,7 @@
 use super::compact::INLINE_MAX;
 use super::entry::Entry;
 use crate::allocation::{MemoryCost, allocated_size};
-use crate::collection::Large;
+use crate::collection::LargeCollection;
 
 /// The per-key overhead: the entry, plus its share of its block and of the hash index.
 const KEY_OVERHEAD: u64 = 60;
@@ -26,14 +26,14 @@ const V3_KEY_OVERHEAD: u64 = 72;
     reason = "twice in every write, and the parts share their branches"
 )]
 pub fn entry_cost(entry: &Entry) -> MemoryCost {
-    let mut own = MemoryCost::same_as_legacy(KEY_OVERHEAD);
+    let mut own = MemoryCost::same_in_all_versions(KEY_OVERHEAD);
     if entry.len() > INLINE_MAX {
-        let (actual, legacy) =
+        let (actual, legacy_bytes) =
             (allocated_size(entry.key_value_len() as u64), allocated_size(entry.len() as u64));
-        own = own + MemoryCost { actual, legacy };
+        own = own + MemoryCost { actual, legacy_bytes };
     }
     if entry.expiry() != 0 {
-        own = own + MemoryCost { actual: EXPIRY_BYTES, legacy: LEGACY_EXPIRY_BYTES };
+        own = own + MemoryCost { actual: EXPIRY_BYTES, legacy_bytes: LEGACY_EXPIRY_BYTES };
     }
     own + entry.shared_value_memory()
 }
@@ -44,8 +44,8 @@ pub fn entry_cost(entry: &Entry) -> MemoryCost {
     clippy::inline_always,
     reason = "twice in every write, and the parts share their branches"
 )]
-pub fn v3_memory_cost(entry: &Entry) -> u64 {
-    let large = entry.as_large().map_or(0, Large::v3_memory_bytes);
+pub fn v3_entry_bytes(entry: &Entry) -> u64 {
+    let large = entry.as_large().map_or(0, LargeCollection::v3_memory_bytes);
     let expiry = if entry.expiry() == 0 { 0 } else { LEGACY_EXPIRY_BYTES };
     V3_KEY_OVERHEAD + entry.len() as u64 + expiry + large
 }
@@ -58,9 +58,10 @@ mod tests {
     #[test]
     fn an_expiry_costs_less_than_in_the_legacy_accounting() {
         let cost = |value: &[u8], expiry| {
-            let entry = Entry::new(Name::of_key(&[1; 16]), value, KeyMeta { version: 1, expiry });
-            let MemoryCost { actual, legacy } = entry_cost(&entry);
-            [actual, legacy]
+            let entry =
+                Entry::new(Name::of_user_key(&[1; 16]), value, KeyMeta { version: 1, expiry });
+            let MemoryCost { actual, legacy_bytes } = entry_cost(&entry);
+            [actual, legacy_bytes]
         };
         assert_eq!(cost(&[2; 16], 0), [60, 60]);
         assert_eq!(cost(&[2; 16], 5), [98, 148]);

@@ -13,14 +13,14 @@
 use std::convert::identity;
 use std::mem;
 
-/// The most buckets of an index with 16-bit hashes. This leaves three hash bits to distinguish keys in a bucket.
+/// The bucket limit when hashes have 16 bits: 13 bits select the bucket, which leaves 3 to tell keys apart.
 const HASH16_BUCKETS_MAX: usize = 1 << 13;
 
 /// Maps a key's hash to its position in the table's entry vector.
 #[derive(Clone, Default)]
 pub(crate) struct HashIndex {
     /// The buckets, of one or two words each. Their count is zero or a power of two, with a load of at most 3/4.
-    words: Vec<u32>,
+    bucket_words: Vec<u32>,
     used_buckets: usize,
 }
 
@@ -140,8 +140,9 @@ impl HashIndex {
     }
 
     fn resize(&mut self, buckets: usize, convert: impl Fn(Bucket) -> Bucket) {
-        let words = vec![0; if buckets <= HASH16_BUCKETS_MAX { buckets } else { 2 * buckets }];
-        let old = mem::replace(self, Self { words, used_buckets: self.used_buckets });
+        let bucket_words =
+            vec![0; if buckets <= HASH16_BUCKETS_MAX { buckets } else { 2 * buckets }];
+        let old = mem::replace(self, Self { bucket_words, used_buckets: self.used_buckets });
         for bucket in (0..old.buckets()).map(|at| old.get(at)).filter(|it| it.entry != 0) {
             self.insert_bucket(convert(bucket));
         }
@@ -159,29 +160,29 @@ impl HashIndex {
 
     #[inline]
     const fn has_16_bit_hashes(&self) -> bool {
-        self.words.len() <= HASH16_BUCKETS_MAX
+        self.bucket_words.len() <= HASH16_BUCKETS_MAX
     }
 
     #[inline]
     pub(crate) const fn buckets(&self) -> usize {
-        if self.has_16_bit_hashes() { self.words.len() } else { self.words.len() / 2 }
+        if self.has_16_bit_hashes() { self.bucket_words.len() } else { self.bucket_words.len() / 2 }
     }
 
     #[inline]
     fn get(&self, at: usize) -> Bucket {
         if self.has_16_bit_hashes() {
-            Bucket { hash: self.words[at] & 0xffff, entry: self.words[at] >> 16 }
+            Bucket { hash: self.bucket_words[at] & 0xffff, entry: self.bucket_words[at] >> 16 }
         } else {
-            Bucket { hash: self.words[2 * at], entry: self.words[2 * at + 1] }
+            Bucket { hash: self.bucket_words[2 * at], entry: self.bucket_words[2 * at + 1] }
         }
     }
 
     #[inline]
     fn set(&mut self, at: usize, Bucket { hash, entry }: Bucket) {
         if self.has_16_bit_hashes() {
-            self.words[at] = entry << 16 | hash & 0xffff;
+            self.bucket_words[at] = entry << 16 | hash & 0xffff;
         } else {
-            (self.words[2 * at], self.words[2 * at + 1]) = (hash, entry);
+            (self.bucket_words[2 * at], self.bucket_words[2 * at + 1]) = (hash, entry);
         }
     }
 }

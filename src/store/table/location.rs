@@ -6,7 +6,7 @@ use sunstar_base::call::split_argument;
 use super::entry::Name;
 
 /// Limits of the search for a call's key. A script's key comes after about a dozen other arguments.
-const SCANNED_ARGS_MAX: usize = 16;
+const KEY_SEARCH_ARGS_MAX: usize = 16;
 const KEY_BYTES_MAX: usize = 128;
 
 /// A key's precomputed slot and hash.
@@ -22,23 +22,23 @@ impl Location {
     /// Computes the slot and hash of a user key.
     #[inline]
     pub fn of_key(key: &[u8]) -> Self {
-        Self { slot: Slot::of_key(key), hash: Name::of_key(key).hash() }
+        Self { slot: Slot::of_key(key), hash: Name::of_user_key(key).hash() }
     }
 
     /// Guesses a call's key as the first argument that hashes to `slot`. Only suitable for prefetching.
-    pub fn guess_from_call(slot: Slot, call: &[u8]) -> Self {
+    pub fn guess_key_from_args(slot: Slot, call: &[u8]) -> Self {
         let mut arguments = leading_arguments(call).skip(1);
         let key = arguments.find(|it| it.len() <= KEY_BYTES_MAX && Slot::of_key(it) == slot);
-        Self { slot, hash: key.map_or(0, |key| Name::of_key(key).hash()) }
+        Self { slot, hash: key.map_or(0, |key| Name::of_user_key(key).hash()) }
     }
 }
 
-/// Returns up to `SCANNED_ARGS_MAX` leading arguments of a call, stopping at a truncated one.
+/// Returns up to `KEY_SEARCH_ARGS_MAX` leading arguments of a call, stopping at a truncated one.
 pub(crate) fn leading_arguments(mut call: &[u8]) -> impl Iterator<Item = &[u8]> {
     let next = move || {
         let argument;
         (argument, call) = split_argument(call)?;
         Some(argument)
     };
-    std::iter::from_fn(next).take(SCANNED_ARGS_MAX)
+    std::iter::from_fn(next).take(KEY_SEARCH_ARGS_MAX)
 }

@@ -33,7 +33,7 @@ pub(crate) use self::compact::REF_COUNTED_BYTES_MIN;
 pub(crate) use self::deadlines::ExpiryKey;
 pub(crate) use self::entry::Deadlines;
 pub use self::entry::{Entry, KEY_VERSION_END, KeyMeta, Name};
-pub use self::footprint::{entry_cost, v3_memory_cost};
+pub use self::footprint::{entry_cost, v3_entry_bytes};
 pub use self::location::Location;
 pub(crate) use self::location::leading_arguments;
 
@@ -45,7 +45,7 @@ pub enum Table {
     /// A single block of at most `SMALL_TABLE_KEYS_MAX` keys.
     Small(Rc<SmallTable>),
     /// A table with a hash index, used once it has exceeded `SMALL_TABLE_KEYS_MAX` keys.
-    Indexed(Rc<IndexedTable>),
+    Indexed(Rc<HashIndexedTable>),
 }
 
 /// Running totals of a table's content, updated on every change. Stored next to data that lookups touch anyway.
@@ -56,9 +56,9 @@ pub struct TableTotals {
     /// The order-independent sum of the entries' content hashes, which cover key, value, version and expiry.
     pub content_hash: u64,
     /// The number of internal records, which are entries that are not user keys.
-    pub record_count: u32,
+    pub internal_count: u32,
     /// The number of transient internal records, such as those that track `WATCH` on absent keys.
-    pub transient_count: u32,
+    pub transient_record_count: u32,
 }
 
 /// A table of a few keys. The field order keeps the reference count and all metadata in one cache line.
@@ -66,7 +66,7 @@ pub struct TableTotals {
 #[repr(C)]
 pub struct SmallTable {
     /// The last byte of each key's hash. Those past `count` are stale.
-    fingerprints: [u8; SMALL_TABLE_KEYS_MAX],
+    key_hash_fingerprints: [u8; SMALL_TABLE_KEYS_MAX],
     count: u8,
     totals: TableTotals,
     /// The table's entries. The first `count` are in use, and the rest are empty.
@@ -75,7 +75,7 @@ pub struct SmallTable {
 
 /// A table that stores its entries in a vector and finds them through a hash index.
 #[derive(Clone, Default)]
-pub struct IndexedTable {
+pub struct HashIndexedTable {
     entries: ChunkedVec<Entry>,
     /// The position of every entry by its key's hash.
     index: Rc<HashIndex>,
@@ -85,8 +85,9 @@ pub struct IndexedTable {
 
 impl Table {
     pub(crate) fn new() -> Self {
-        let (fingerprints, entries) = ([0; _], [const { Entry::EMPTY }; _]);
-        let table = SmallTable { fingerprints, count: 0, totals: TableTotals::default(), entries };
+        let (key_hash_fingerprints, entries) = ([0; _], [const { Entry::EMPTY }; _]);
+        let table =
+            SmallTable { key_hash_fingerprints, count: 0, totals: TableTotals::default(), entries };
         Self::Small(Rc::new(table))
     }
 
@@ -131,7 +132,7 @@ impl Table {
     }
 
     /// The entries of a block; none if there is no such block.
-    pub(crate) fn block(&self, number: usize) -> &[Entry] {
+    pub(crate) fn entries_in_block(&self, number: usize) -> &[Entry] {
         match self {
             Self::Small(small) if number == 0 => &small.entries[..usize::from(small.count)],
             Self::Small(_) => &[],
@@ -140,7 +141,7 @@ impl Table {
     }
 
     /// Returns whether `other` shares block `number`, and thus its entries. Compares only pointers.
-    pub(crate) fn shares_block(&self, other: &Self, number: usize) -> bool {
+    pub(crate) fn shares_block_with(&self, other: &Self, number: usize) -> bool {
         match (self, other) {
             (Self::Small(ours), Self::Small(theirs)) => Rc::ptr_eq(ours, theirs),
             (Self::Indexed(ours), Self::Indexed(theirs)) => {
@@ -203,7 +204,7 @@ impl Table {
     fn find_by(&self, hash: u64, filter: impl Fn(&Entry) -> bool) -> Option<&Entry> {
         let is_match = |entry: &&Entry| filter(entry) && entry.hash() == hash;
         match self {
-            Self::Small(_) => self.block(0).iter().find(is_match),
+            Self::Small(_) => self.entries_in_block(0).iter().find(is_match),
             Self::Indexed(indexed) => {
                 let matches_at =
                     |position| indexed.entries.get(position).as_ref().is_some_and(is_match);
@@ -217,7 +218,7 @@ impl Table {
     pub(crate) fn scan<'a>(&'a self, cursor: u32, mut visit: impl FnMut(&'a Entry)) -> u32 {
         match self {
             Self::Small(_) => {
-                self.block(0).iter().for_each(visit);
+                self.entries_in_block(0).iter().for_each(visit);
                 0
             }
             Self::Indexed(indexed) => indexed.index.scan(cursor, |position| {
@@ -262,7 +263,8 @@ impl Table {
                 Rc::make_mut(small).push(entry);
             }
             Self::Small(small) => {
-                let mut indexed = IndexedTable { totals: small.totals, ..IndexedTable::default() };
+                let mut indexed =
+                    HashIndexedTable { totals: small.totals, ..HashIndexedTable::default() };
                 Rc::make_mut(small).entries.iter_mut().for_each(|old| indexed.push(mem::take(old)));
                 indexed.push(entry);
                 *self = Self::Indexed(Rc::new(indexed));
@@ -288,7 +290,7 @@ impl Table {
             Self::Small(small) => {
                 let small = Rc::make_mut(small);
                 small.entries.swap(position, last);
-                small.fingerprints.swap(position, last);
+                small.key_hash_fingerprints.swap(position, last);
             }
             Self::Indexed(indexed) => Rc::make_mut(indexed).swap_with_last(position),
         }
@@ -312,7 +314,7 @@ impl Table {
     #[inline]
     pub(crate) fn prefetch_bucket(&self, hash: u64) -> usize {
         match self {
-            Self::Small(small) => usize::from(small.fingerprints[0]),
+            Self::Small(small) => usize::from(small.key_hash_fingerprints[0]),
             Self::Indexed(indexed) => indexed.index.prefetch_bucket(lookup_hash(hash)),
         }
     }
@@ -329,7 +331,7 @@ impl Table {
         }
     }
 
-    /// Loads the reference count and earliest deadline of the block at `position`, which a write needs.
+    /// Warms the CPU cache for a write to the entry at `position`, by reading its block's refcount and earliest expiry.
     #[inline]
     pub(crate) fn prefetch_block_meta(&self, position: usize) -> usize {
         let Self::Indexed(indexed) = self else { return 0 };
@@ -338,7 +340,7 @@ impl Table {
     }
 }
 
-/// Deadline tracking.
+/// The methods that track which of the table's entries expires next.
 impl Table {
     /// Records that an entry's earliest deadline changed from `old` to `new` (0: none). Call this after every in-place
     /// change.
@@ -354,7 +356,7 @@ impl Table {
     /// Returns the earliest deadline of the table's entries and hash fields, or 0 if there is none.
     pub(crate) fn first_deadline(&self) -> u64 {
         match self {
-            Self::Small(_) => deadlines::first_deadline(self.block(0)),
+            Self::Small(_) => deadlines::first_deadline(self.entries_in_block(0)),
             Self::Indexed(indexed) => {
                 indexed.deadlines.earliest().map_or(0, |first| first.deadline)
             }
@@ -364,19 +366,19 @@ impl Table {
     /// Returns the entry that will be the first to expire or to lose a field.
     pub(crate) fn first_expiry(&self) -> Option<ExpiryKey> {
         match self {
-            Self::Small(_) => deadlines::first_expiry(self.block(0)),
+            Self::Small(_) => deadlines::first_expiry(self.entries_in_block(0)),
             Self::Indexed(indexed) => indexed.deadlines.earliest(),
         }
     }
 
-    pub(crate) fn first_expiry_where(
+    pub(crate) fn first_matching_expiry(
         &self,
         filter: &dyn Fn(ExpiryKey) -> bool,
     ) -> Option<ExpiryKey> {
         match self {
-            Self::Small(_) => deadlines::first_expiry_where(self.block(0), filter),
+            Self::Small(_) => deadlines::first_matching_expiry(self.entries_in_block(0), filter),
             Self::Indexed(indexed) => {
-                indexed.deadlines.earliest_matching(&|block| self.block(block), filter)
+                indexed.deadlines.earliest_matching(&|block| self.entries_in_block(block), filter)
             }
         }
     }
@@ -385,23 +387,16 @@ impl Table {
     pub(crate) fn random_expiring_entry(&self, draw: u64) -> Option<usize> {
         let block = match self {
             Self::Small(_) => 0,
-            Self::Indexed(indexed) => indexed.deadlines.random_block(draw)?,
+            Self::Indexed(indexed) => indexed.deadlines.random_block_with_expiry(draw)?,
         };
         let expires = |(_, entry): &(usize, &Entry)| entry.deadlines().earliest() != 0;
-        let mut expiring = self.block(block).iter().enumerate().filter(expires);
+        let mut expiring = self.entries_in_block(block).iter().enumerate().filter(expires);
         let chosen = usize::from(draw.to_be_bytes()[0]).checked_rem(expiring.clone().count())?;
         Some(block * CHUNK_LEN + expiring.nth(chosen)?.0)
     }
 }
 
 impl TableTotals {
-    /// Replaces an entry's old size and hash with its new ones.
-    #[inline]
-    pub(crate) fn replace(&mut self, old: MemoryCost, new: MemoryCost, old_hash: u64, hash: u64) {
-        self.bytes = self.bytes - old + new;
-        self.replace_hash(old_hash, hash);
-    }
-
     #[inline]
     pub(crate) const fn replace_hash(&mut self, old: u64, new: u64) {
         self.content_hash = self.content_hash.wrapping_sub(old).wrapping_add(new);
@@ -412,20 +407,21 @@ impl SmallTable {
     #[inline]
     fn find(&self, hash: u32, name: Name<'_>) -> Option<usize> {
         let tag = hash_fingerprint(hash);
-        let tags = self.fingerprints[..usize::from(self.count)].iter().zip(&self.entries);
+        let tags = self.key_hash_fingerprints[..usize::from(self.count)].iter().zip(&self.entries);
         tags.into_iter().position(|(&found, entry)| found == tag && entry.has_name(name))
     }
 
     /// Returns the first position with the fingerprint of `hash`, or `SMALL_TABLE_KEYS_MAX`. Branch-free, to avoid mispredictions.
     #[inline]
     fn first_match(&self, hash: u32) -> usize {
-        let matches = self.fingerprints.map(|found| u8::from(found == hash_fingerprint(hash)));
+        let matches =
+            self.key_hash_fingerprints.map(|found| u8::from(found == hash_fingerprint(hash)));
         u64::from_le_bytes(matches).trailing_zeros() as usize / 8
     }
 
     fn push(&mut self, entry: Entry) {
         let position = usize::from(self.count);
-        self.fingerprints[position] = hash_fingerprint(lookup_hash(entry.hash()));
+        self.key_hash_fingerprints[position] = hash_fingerprint(lookup_hash(entry.hash()));
         self.entries[position] = entry;
         self.count += 1;
     }
@@ -433,13 +429,13 @@ impl SmallTable {
     fn remove(&mut self, position: usize) -> Entry {
         let last = usize::from(self.count) - 1;
         self.entries.swap(position, last);
-        self.fingerprints[position] = self.fingerprints[last];
+        self.key_hash_fingerprints[position] = self.key_hash_fingerprints[last];
         self.count -= 1;
         mem::take(&mut self.entries[last])
     }
 }
 
-impl IndexedTable {
+impl HashIndexedTable {
     fn push(&mut self, entry: Entry) {
         let (position, hash, deadline) =
             (self.entries.len(), entry.hash(), entry.deadlines().earliest());
@@ -495,7 +491,7 @@ fn entry_hash_at(entries: &ChunkedVec<Entry>, position: usize) -> u64 {
 }
 
 /// Returns an entry's position in scan order, which is independent of the index's bucket count.
-pub(crate) fn scan_rank(entry: &Entry) -> u32 {
+pub(crate) fn scan_order_position(entry: &Entry) -> u32 {
     lookup_hash(entry.hash()).reverse_bits()
 }
 
@@ -514,16 +510,16 @@ const fn hash_fingerprint(hash: u32) -> u8 {
 mod tests {
     use super::*;
 
-    const SAMPLE_META: KeyMeta = KeyMeta { version: 1, expiry: 0 };
+    const TEST_KEY_META: KeyMeta = KeyMeta { version: 1, expiry: 0 };
 
     /// A reference model: a plain vector in the table's order, searched linearly.
-    type ReferenceTable = Vec<(Vec<u8>, Vec<u8>)>;
+    type NaiveModelTable = Vec<(Vec<u8>, Vec<u8>)>;
 
     #[test]
     fn keeps_the_order_of_a_plain_vector() {
         for keys in [4, 12, 40, 700] {
             let mut rng = fastrand::Rng::with_seed(keys);
-            let (mut table, mut model) = (Table::new(), ReferenceTable::default());
+            let (mut table, mut model) = (Table::new(), NaiveModelTable::default());
             for step in 0..6_000 {
                 // Alternate between growing and shrinking the table, so that its index is built, shrunk and emptied.
                 let growing = step / 1_500 % 2 == 0;
@@ -532,7 +528,7 @@ mod tests {
                     number => format!("key-{number}").into_bytes(),
                 };
                 let value = rng.u32(..).to_le_bytes();
-                let name = Name::of_key(&key);
+                let name = Name::of_user_key(&key);
                 let at = table.find(name.hash(), name);
                 assert_eq!(at, model.iter().position(|(k, _)| *k == key), "step {step}");
                 match at {
@@ -541,11 +537,11 @@ mod tests {
                         model.swap_remove(at);
                     }
                     Some(at) => {
-                        table.entry_mut(at).0.set(&value, SAMPLE_META);
+                        table.entry_mut(at).0.set(&value, TEST_KEY_META);
                         model[at].1 = value.to_vec();
                     }
                     None if growing => {
-                        assert_eq!(table.push(name, &value, SAMPLE_META), model.len());
+                        assert_eq!(table.push(name, &value, TEST_KEY_META), model.len());
                         model.push((key, value.to_vec()));
                     }
                     None => {}
@@ -561,17 +557,17 @@ mod tests {
         for keys in [1, SMALL_TABLE_KEYS_MAX, SMALL_TABLE_KEYS_MAX + 1, 50] {
             let mut table = Table::new();
             for key in 0..keys {
-                table.push(Name::of_key(&key.to_le_bytes()), b"old", SAMPLE_META);
+                table.push(Name::of_user_key(&key.to_le_bytes()), b"old", TEST_KEY_META);
             }
             let frozen = table.clone();
-            table.entry_mut(0).0.set(b"new", SAMPLE_META);
-            table.push(Name::of_key(b"another"), b"new", SAMPLE_META);
+            table.entry_mut(0).0.set(b"new", TEST_KEY_META);
+            table.push(Name::of_user_key(b"another"), b"new", TEST_KEY_META);
             table.remove(0);
             assert_eq!(frozen.len(), keys);
             for (position, entry) in frozen.entries().enumerate() {
                 let key = position.to_le_bytes();
                 assert_eq!((entry.key(), entry.value()), (&key[..], &b"old"[..]));
-                let name = Name::of_key(&key);
+                let name = Name::of_user_key(&key);
                 assert_eq!(frozen.find(name.hash(), name), Some(position));
             }
         }

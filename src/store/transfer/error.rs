@@ -2,7 +2,7 @@
 
 use sunstar_base::{Index, Slot};
 
-use super::piece::PieceError;
+use super::piece::SlotChunkError;
 use crate::slots::SlotState;
 
 /// Why a slot migration step was rejected.
@@ -28,10 +28,10 @@ pub enum SlotError {
     },
     /// A chunk of slot data is malformed.
     #[error("a piece of a slot cannot be read: {0}")]
-    BadPiece(#[from] PieceError),
+    BadChunk(#[from] SlotChunkError),
     /// A chunk of slot data arrived before its predecessors.
     #[error("slot {slot}: piece {found} came in the place of piece {expected}")]
-    TooEarly {
+    ChunkOutOfOrder {
         /// The slot being migrated.
         slot: Slot,
         /// The number of the expected chunk.
@@ -39,7 +39,7 @@ pub enum SlotError {
         /// The number of the received chunk.
         found: u64,
     },
-    /// A chunk belongs to a different transfer round than the preceding chunks.
+    /// A slot is copied in several passes (rounds), and this chunk is not from the same pass as those before it.
     #[error("slot {slot}: piece {number} is of another round than those before it")]
     WrongTransferRound {
         /// The slot being migrated.

@@ -21,9 +21,9 @@
 
 use sunstar_base::{Index, Rules, Slot, WallTime};
 
-use super::piece::{EntryChange, PieceHeader, mark_last_piece};
-use crate::collection::DiffCursor;
-use crate::slots::{HasTables, unshared_bytes};
+use super::piece::{EntryChange, SlotChunkHeader, mark_last_chunk};
+use crate::collection::ValueDiffCursor;
+use crate::slots::{HasSlotTables, unshared_bytes};
 use crate::table::Table;
 
 /// A copy-on-write snapshot of one slot. Cheap to create and to clone.
@@ -44,9 +44,9 @@ impl SlotExport {
         Self { slot, table, is_frozen, slot_time, rules: Rules::NEWEST }
     }
 
-    /// Returns this export, set to estimate memory use by the formula of the cluster version `rules`.
+    /// Sets the cluster version whose formula this export uses to estimate the slot's memory use.
     #[must_use]
-    pub fn with_memory_rules(self, rules: Rules) -> Self {
+    pub fn with_memory_estimate_rules(self, rules: Rules) -> Self {
         Self { rules, ..self }
     }
 
@@ -67,7 +67,7 @@ impl SlotExport {
 
     /// Bytes of keys and values, with a fixed overhead for each key.
     pub fn bytes(&self) -> u64 {
-        self.table.totals().bytes.under(self.rules)
+        self.table.totals().bytes.bytes_for(self.rules)
     }
 
     /// A hash of the keys and their values, whatever their order.
@@ -76,26 +76,26 @@ impl SlotExport {
     }
 
     /// Returns the chunks of a full transfer for the migration that started at log index `import_id`.
-    pub fn all_chunks(&self, import_id: Index) -> SlotPieces {
-        SlotPieces::new(import_id, 0, Table::new(), self)
+    pub fn all_chunks(&self, import_id: Index) -> SlotChunkProducer {
+        SlotChunkProducer::new(import_id, 0, Table::new(), self)
     }
 
     /// Returns the chunks of the diff from `earlier`, numbered from `first`, for the migration `import_id`.
     ///
     /// # Panics
     /// If `earlier` belongs to another slot.
-    pub fn changes_since(&self, earlier: &Self, import_id: Index, first: u64) -> SlotPieces {
+    pub fn changes_since(&self, earlier: &Self, import_id: Index, first: u64) -> SlotChunkProducer {
         let (slot, other) = (self.slot, earlier.slot);
         assert!(slot == other, "changes of slot {slot} asked for since an export of slot {other}");
-        SlotPieces::new(import_id, first, earlier.table.clone(), self)
+        SlotChunkProducer::new(import_id, first, earlier.table.clone(), self)
     }
 }
 
 /// Produces the chunks of one slot transfer round. Cheap to clone; a clone yields the same remaining chunks.
 #[derive(Clone)]
-pub struct SlotPieces {
+pub struct SlotChunkProducer {
     /// The header of the next chunk.
-    header: PieceHeader,
+    header: SlotChunkHeader,
     /// The slot's content that the destination already has. Only the differences from it are sent.
     old_table: Table,
     /// The slot's content that the destination will have once it has applied all these chunks.
@@ -107,30 +107,27 @@ pub struct SlotPieces {
 #[derive(Clone, Copy)]
 enum DiffPhase {
     /// The export checks whether the old and new table share this block, which is then unchanged and skipped.
-    CompareBlock(usize),
-    /// The export is scanning the previously sent table for removed keys, starting at this block and offset.
+    CheckBlockUnchanged(usize),
+    /// Looks through the slot's previously sent content for keys deleted since. Holds the next block and offset.
     OldKeys(usize, usize),
     /// Scans the new table from this block and offset, for keys that were added or changed.
-    NewKeys(usize, usize, DiffCursor),
+    NewKeys(usize, usize, ValueDiffCursor),
 }
 
-impl SlotPieces {
-    fn new(import_id: Index, sequence: u64, old_table: Table, new_table: &SlotExport) -> Self {
-        let SlotExport { slot, table: new_table, is_frozen: is_final, slot_time, .. } =
-            new_table.clone();
-        let [old_hash, new_hash] = [&old_table, &new_table].map(|it| it.totals().content_hash);
-        let is_last = false;
-        let header = PieceHeader {
-            slot,
-            is_last,
-            is_final,
+impl SlotChunkProducer {
+    fn new(import_id: Index, sequence: u64, old_table: Table, export: &SlotExport) -> Self {
+        let header = SlotChunkHeader {
+            slot: export.slot,
+            is_last: false,
+            is_final: export.is_frozen,
             import_id,
             sequence,
-            old_hash,
-            new_hash,
-            slot_time,
+            hash_before: old_table.totals().content_hash,
+            hash_after: export.table.totals().content_hash,
+            slot_time: export.slot_time,
         };
-        Self { header, old_table, new_table, position: Some(DiffPhase::CompareBlock(0)) }
+        let position = Some(DiffPhase::CheckBlockUnchanged(0));
+        Self { header, old_table, new_table: export.table.clone(), position }
     }
 
     /// Returns the sequence number of the next chunk.
@@ -138,8 +135,8 @@ impl SlotPieces {
         self.header.sequence
     }
 
-    /// Estimates the memory that this export's table snapshots keep alive beyond the live tables of `owner`.
-    pub fn retained_bytes(&self, owner: &impl HasTables) -> u64 {
+    /// Estimates the extra memory that this export holds: its copies of data that `owner` has since changed or deleted.
+    pub fn retained_bytes(&self, owner: &impl HasSlotTables) -> u64 {
         let present = owner.slot_tables().table(self.header.slot);
         unshared_bytes(&self.old_table, Some(&self.new_table))
             + unshared_bytes(&self.new_table, present)
@@ -152,7 +149,7 @@ impl SlotPieces {
 
     /// Returns the next chunk, or `None` after the last; a round has at least one. A chunk usually reaches
     /// `about_bytes`, and exceeds it by at most one key with a small value, one element or one block.
-    pub fn next_piece(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
+    pub fn next_chunk(&mut self, about_bytes: usize) -> Option<Vec<u8>> {
         self.position?;
         let mut piece = Vec::with_capacity(about_bytes.min(INITIAL_CAPACITY_MAX));
         self.header.write(&mut piece);
@@ -163,14 +160,14 @@ impl SlotPieces {
             self.position =
                 self.write_next(next, about_bytes.saturating_sub(piece.len()), &mut piece);
             // End the chunk if a large value was only partly encoded, because a size or comparison limit was reached.
-            if matches!(self.position, Some(DiffPhase::NewKeys(.., at)) if at != DiffCursor::default())
+            if matches!(self.position, Some(DiffPhase::NewKeys(.., at)) if at != ValueDiffCursor::default())
             {
                 break;
             }
         }
         self.header.sequence += 1;
         if self.position.is_none() {
-            mark_last_piece(&mut piece);
+            mark_last_chunk(&mut piece);
             (self.old_table, self.new_table) = (Table::new(), Table::new());
         }
         Some(piece)
@@ -179,17 +176,16 @@ impl SlotPieces {
     /// Encodes at most one change between the old and new table. Returns where to resume comparing, or `None` if done.
     fn write_next(&self, next: DiffPhase, budget: usize, out: &mut Vec<u8>) -> Option<DiffPhase> {
         let (from, to) = (&self.old_table, &self.new_table);
+        let block_count = || from.block_count().max(to.block_count());
         match next {
-            DiffPhase::CompareBlock(block) if block >= from.block_count().max(to.block_count()) => {
-                None
+            DiffPhase::CheckBlockUnchanged(block) if block >= block_count() => None,
+            DiffPhase::CheckBlockUnchanged(block) if from.shares_block_with(to, block) => {
+                Some(DiffPhase::CheckBlockUnchanged(block + 1))
             }
-            DiffPhase::CompareBlock(block) if from.shares_block(to, block) => {
-                Some(DiffPhase::CompareBlock(block + 1))
-            }
-            DiffPhase::CompareBlock(block) => Some(DiffPhase::OldKeys(block, 0)),
+            DiffPhase::CheckBlockUnchanged(block) => Some(DiffPhase::OldKeys(block, 0)),
             DiffPhase::OldKeys(block, at) => {
-                let Some(entry) = from.block(block).get(at) else {
-                    return Some(DiffPhase::NewKeys(block, 0, DiffCursor::default()));
+                let Some(entry) = from.entries_in_block(block).get(at) else {
+                    return Some(DiffPhase::NewKeys(block, 0, ValueDiffCursor::default()));
                 };
                 let name = entry.name();
                 if to.get(name).is_none() {
@@ -198,19 +194,19 @@ impl SlotPieces {
                 Some(DiffPhase::OldKeys(block, at + 1))
             }
             DiffPhase::NewKeys(block, at, progress) => {
-                let Some(entry) = to.block(block).get(at) else {
-                    return Some(DiffPhase::CompareBlock(block + 1));
+                let Some(entry) = to.entries_in_block(block).get(at) else {
+                    return Some(DiffPhase::CheckBlockUnchanged(block + 1));
                 };
                 let name = entry.name();
                 let old = from.get(name);
                 if !old.is_some_and(|old| old.has_same_content(entry)) {
-                    let (format, value, rest) = entry.encode_part(old, progress, budget);
+                    let (format, value, rest) = entry.encode_next_part(old, progress, budget);
                     EntryChange::Put { name, meta: entry.meta(), format, value: &value }.write(out);
                     if let Some(rest) = rest {
                         return Some(DiffPhase::NewKeys(block, at, rest));
                     }
                 }
-                Some(DiffPhase::NewKeys(block, at + 1, DiffCursor::default()))
+                Some(DiffPhase::NewKeys(block, at + 1, ValueDiffCursor::default()))
             }
         }
     }

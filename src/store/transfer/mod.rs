@@ -7,10 +7,10 @@ mod slot_content;
 mod streamed_slot;
 
 pub use self::error::SlotError;
-pub use self::export::{SlotExport, SlotPieces};
+pub use self::export::{SlotChunkProducer, SlotExport};
 pub use self::piece::{
-    EntryChange, Piece, PieceError, PieceHeader, RoutingHeader, backup_base_hash, format_version,
-    set_slot_time,
+    ChunkRoutingHeader, EntryChange, SlotChunk, SlotChunkError, SlotChunkHeader, format_version,
+    incremental_base_hash, set_chunk_slot_time,
 };
-pub use self::slot_content::{PieceSummary, SlotContent};
-pub use self::streamed_slot::{PieceSource, StreamedSlot};
+pub use self::slot_content::{SlotChunkSummary, SlotContent};
+pub use self::streamed_slot::{SlotChunkSource, StreamingSlotExport};

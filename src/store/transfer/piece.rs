@@ -28,7 +28,7 @@ const FLAGS_OFFSET: usize = 4;
 
 const SLOT_TIME_OFFSET: usize = FLAGS_OFFSET + 1 + 4 * size_of::<u64>();
 
-const LAST_PIECE_FLAG: u8 = 1;
+const LAST_CHUNK_FLAG: u8 = 1;
 
 /// The header flag for chunks of a migration's final copy pass, which is exported after the slot is frozen.
 const FINAL_ROUND_FLAG: u8 = 2;
@@ -41,7 +41,7 @@ const EXPIRES_FLAG: u8 = 2;
 
 /// Why a chunk of slot data is malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum PieceError {
+pub enum SlotChunkError {
     /// The chunk ends within its header or within a record.
     #[error("it is cut short")]
     Truncated,
@@ -68,7 +68,7 @@ pub enum PieceError {
     BadCollection,
     /// A key has an invalid version or expiry.
     #[error("it has a key of version {version} and expiry {expiry}, which cannot be")]
-    BadMeta {
+    InvalidVersionOrExpiry {
         /// The key's version, as found in the chunk.
         version: u64,
         /// The key's expiry, as found in the chunk.
@@ -76,7 +76,7 @@ pub enum PieceError {
     },
 }
 
-impl From<UnexpectedEnd> for PieceError {
+impl From<UnexpectedEnd> for SlotChunkError {
     fn from(_: UnexpectedEnd) -> Self {
         Self::Truncated
     }
@@ -84,7 +84,7 @@ impl From<UnexpectedEnd> for PieceError {
 
 /// The header of a chunk of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PieceHeader {
+pub struct SlotChunkHeader {
     /// The slot whose data the chunk carries.
     pub slot: Slot,
     /// Whether this is the last chunk of its transfer round.
@@ -96,48 +96,57 @@ pub struct PieceHeader {
     /// The chunk's sequence number within the migration.
     pub sequence: u64,
     /// The slot's content hash before this transfer round.
-    pub old_hash: u64,
+    pub hash_before: u64,
     /// The slot's content hash after this transfer round.
-    pub new_hash: u64,
-    /// The slot's clock when the chunk was sent.
+    pub hash_after: u64,
+    /// The time at the source when the chunk was sent, on the clock by which the slot's keys expire.
     pub slot_time: WallTime,
 }
 
-impl PieceHeader {
-    /// Encodes the header without `is_last`, which [`mark_last_piece`] sets afterwards.
+impl SlotChunkHeader {
+    /// Encodes the header without `is_last`, which [`mark_last_chunk`] sets afterwards.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&OLDEST_FORMAT.to_le_bytes());
         out.extend_from_slice(&self.slot.number().to_le_bytes());
         out.push(if self.is_final { FINAL_ROUND_FLAG } else { 0 });
         for word in
-            [self.import_id.0, self.sequence, self.old_hash, self.new_hash, self.slot_time.0]
+            [self.import_id.0, self.sequence, self.hash_before, self.hash_after, self.slot_time.0]
         {
             out.extend_from_slice(&word.to_le_bytes());
         }
     }
 
-    fn read(reader: &mut Reader<'_>) -> Result<Self, PieceError> {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, SlotChunkError> {
         let format = u16::from_le_bytes(reader.take_array()?);
         if !(OLDEST_FORMAT..=FORMAT_V6).contains(&format) {
-            return Err(PieceError::Format(format));
+            return Err(SlotChunkError::Format(format));
         }
         let slot = u16::from_le_bytes(reader.take_array()?);
-        let slot = Slot::new(slot).ok_or(PieceError::BadSlot(slot))?;
+        let slot = Slot::new(slot).ok_or(SlotChunkError::BadSlot(slot))?;
         let flags = u8::from_le_bytes(reader.take_array()?);
-        if flags & !(LAST_PIECE_FLAG | FINAL_ROUND_FLAG) != 0 {
-            return Err(PieceError::BadFlags(flags));
+        if flags & !(LAST_CHUNK_FLAG | FINAL_ROUND_FLAG) != 0 {
+            return Err(SlotChunkError::BadFlags(flags));
         }
-        let (is_last, is_final) = (flags & LAST_PIECE_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
+        let (is_last, is_final) = (flags & LAST_CHUNK_FLAG != 0, flags & FINAL_ROUND_FLAG != 0);
         let (import_id, sequence) = (Index(reader.u64()?), reader.u64()?);
-        let (old_hash, new_hash) = (reader.u64()?, reader.u64()?);
+        let (hash_before, hash_after) = (reader.u64()?, reader.u64()?);
         let slot_time = WallTime(reader.u64()?);
-        Ok(Self { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, slot_time })
+        Ok(Self {
+            slot,
+            is_last,
+            is_final,
+            import_id,
+            sequence,
+            hash_before,
+            hash_after,
+            slot_time,
+        })
     }
 }
 
 /// The header fields needed to forward a chunk of slot data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RoutingHeader {
+pub struct ChunkRoutingHeader {
     /// The slot whose data the chunk carries.
     pub slot: Slot,
     /// The log index that identifies the migration at the destination.
@@ -145,27 +154,27 @@ pub struct RoutingHeader {
     /// The chunk's sequence number within the migration.
     pub sequence: u64,
     /// Whether the slot can be served once this chunk and all earlier ones are applied.
-    pub completes_slot: bool,
-    /// Whether the source was already frozen, so that no group is serving the slot.
+    pub makes_slot_servable: bool,
+    /// Whether the source group had already stopped serving (frozen) the slot, so that no group serves it now.
     pub is_final: bool,
 }
 
-impl RoutingHeader {
+impl ChunkRoutingHeader {
     /// Parses only the header of a chunk.
     ///
     /// # Errors
     /// If the header is malformed.
-    pub fn parse(piece: &[u8]) -> Result<Self, PieceError> {
-        let PieceHeader { slot, is_last, is_final, import_id, sequence, .. } =
-            PieceHeader::read(&mut Reader(piece))?;
-        Ok(Self { slot, import_id, sequence, completes_slot: is_last && is_final, is_final })
+    pub fn parse(piece: &[u8]) -> Result<Self, SlotChunkError> {
+        let SlotChunkHeader { slot, is_last, is_final, import_id, sequence, .. } =
+            SlotChunkHeader::read(&mut Reader(piece))?;
+        Ok(Self { slot, import_id, sequence, makes_slot_servable: is_last && is_final, is_final })
     }
 }
 
-/// If `piece` is the first chunk of a backup round, returns the hash of the content that it builds on (0: empty).
-pub fn backup_base_hash(piece: &[u8]) -> Option<u64> {
-    let header = PieceHeader::read(&mut Reader(piece)).ok()?;
-    (header.sequence == 0).then_some(header.old_hash)
+/// If `piece` begins a slot's backup, returns the hash of the earlier content that it is a diff against (0: none).
+pub fn incremental_base_hash(piece: &[u8]) -> Option<u64> {
+    let header = SlotChunkHeader::read(&mut Reader(piece)).ok()?;
+    (header.sequence == 0).then_some(header.hash_before)
 }
 
 /// Returns the format version that an encoded chunk declares.
@@ -173,12 +182,12 @@ pub fn format_version(piece: &[u8]) -> Option<u16> {
     piece.first_chunk().copied().map(u16::from_le_bytes)
 }
 
-pub(crate) fn mark_last_piece(piece: &mut [u8]) {
-    piece[FLAGS_OFFSET] |= LAST_PIECE_FLAG;
+pub(crate) fn mark_last_chunk(piece: &mut [u8]) {
+    piece[FLAGS_OFFSET] |= LAST_CHUNK_FLAG;
 }
 
 /// Overwrites the timestamp in an encoded chunk.
-pub fn set_slot_time(piece: &mut [u8], time: WallTime) {
+pub fn set_chunk_slot_time(piece: &mut [u8], time: WallTime) {
     piece[SLOT_TIME_OFFSET..][..size_of::<u64>()].copy_from_slice(&time.0.to_le_bytes());
 }
 
@@ -215,59 +224,61 @@ impl<'a> EntryChange<'a> {
         match *self {
             Self::Put { name, meta: KeyMeta { version, expiry }, format: value_format, value } => {
                 let expires = if expiry == 0 { 0 } else { EXPIRES_FLAG };
-                out.extend_from_slice(&[PUT_TAG, name.flags() | expires | value_format.flags()]);
-                out.extend_from_slice(&length(name.written_len()));
+                let flags = name.encoding_flags() | expires | value_format.flags();
+                out.extend_from_slice(&[PUT_TAG, flags]);
+                out.extend_from_slice(&length(name.encoded_len()));
                 out.extend_from_slice(&length(value.len()));
                 out.extend_from_slice(&version.to_le_bytes());
                 if expiry != 0 {
                     out.extend_from_slice(&expiry.to_le_bytes());
                 }
-                name.write(out);
+                name.encode(out);
                 out.extend_from_slice(value);
             }
             Self::Remove { name } => {
-                out.extend_from_slice(&[REMOVE_TAG, name.flags()]);
-                out.extend_from_slice(&length(name.written_len()));
-                name.write(out);
+                out.extend_from_slice(&[REMOVE_TAG, name.encoding_flags()]);
+                out.extend_from_slice(&length(name.encoded_len()));
+                name.encode(out);
             }
         }
     }
 
-    fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, PieceError> {
+    fn read(reader: &mut Reader<'a>, format: u16) -> Result<Self, SlotChunkError> {
         let (is_typed, is_long) = (format >= FORMAT_V3, format >= FORMAT_V4);
         let [kind, flags] = reader.take_array()?;
         let known = match kind {
             PUT_TAG if is_typed => Name::FLAGS_MASK | EXPIRES_FLAG | ValueFormat::FLAGS_MASK,
-            PUT_TAG => Name::RECORD_FLAG | EXPIRES_FLAG,
+            PUT_TAG => Name::INTERNAL_RECORD_FLAG | EXPIRES_FLAG,
             REMOVE_TAG if is_typed => Name::FLAGS_MASK,
-            REMOVE_TAG => Name::RECORD_FLAG,
-            kind => return Err(PieceError::UnknownRecord(kind)),
+            REMOVE_TAG => Name::INTERNAL_RECORD_FLAG,
+            kind => return Err(SlotChunkError::UnknownRecord(kind)),
         };
         if flags & !known != 0 {
-            return Err(PieceError::BadFlags(flags));
+            return Err(SlotChunkError::BadFlags(flags));
         }
-        let name_of = |bytes| Name::read(flags, bytes).ok_or(PieceError::BadFlags(flags));
+        let name_of = |bytes| Name::decode(flags, bytes).ok_or(SlotChunkError::BadFlags(flags));
         let key_max = if is_long { LONG_KEY_MAX } else { KEY_MAX };
-        let database_bytes = usize::from(flags & Name::FLAGS_MASK > Name::RECORD_FLAG);
+        let database_bytes = usize::from(flags & Name::FLAGS_MASK > Name::INTERNAL_RECORD_FLAG);
         let key_length = read_length(reader, key_max + database_bytes)?;
         if kind == REMOVE_TAG {
             return Ok(Self::Remove { name: name_of(reader.take(key_length)?)? });
         }
-        let is_string = !is_typed || flags & (Name::RECORD_FLAG | ValueFormat::FLAGS_MASK) == 0;
+        let is_string =
+            !is_typed || flags & (Name::INTERNAL_RECORD_FLAG | ValueFormat::FLAGS_MASK) == 0;
         let value_length = read_length(reader, if is_string { VALUE_MAX } else { PART_BYTES_MAX })?;
         let version = reader.u64()?;
         let expiry = if flags & EXPIRES_FLAG == 0 { 0 } else { reader.u64()? };
         if version >= KEY_VERSION_END || (flags & EXPIRES_FLAG != 0) != (expiry != 0) {
-            return Err(PieceError::BadMeta { version, expiry });
+            return Err(SlotChunkError::InvalidVersionOrExpiry { version, expiry });
         }
         let name = name_of(reader.take(key_length)?)?;
         let meta = KeyMeta { version, expiry };
         let value = reader.take(value_length)?;
         let form = ValueFormat::validate(flags, value)
-            .filter(|form| is_long || !form.needs_version_4(value));
-        let form = form.filter(|form| format >= FORMAT_V5 || !form.needs_version_5(value));
-        let form = form.filter(|form| format >= FORMAT_V6 || !form.needs_version_6(value));
-        let form = form.ok_or(PieceError::BadCollection)?;
+            .filter(|form| is_long || !form.needs_cluster_version_4(value));
+        let form = form.filter(|form| format >= FORMAT_V5 || !form.needs_cluster_version_5(value));
+        let form = form.filter(|form| format >= FORMAT_V6 || !form.needs_cluster_version_6(value));
+        let form = form.ok_or(SlotChunkError::BadCollection)?;
         if matches!(form, ValueFormat::FirstStringPart | ValueFormat::NextStringPart)
             && !name.is_internal
         {
@@ -278,17 +289,17 @@ impl<'a> EntryChange<'a> {
 
     fn min_format(&self) -> u16 {
         match *self {
-            Self::Put { format, value, .. } if format.needs_version_6(value) => FORMAT_V6,
-            Self::Put { format, value, .. } if format.needs_version_5(value) => FORMAT_V5,
+            Self::Put { format, value, .. } if format.needs_cluster_version_6(value) => FORMAT_V6,
+            Self::Put { format, value, .. } if format.needs_cluster_version_5(value) => FORMAT_V5,
             _ if self.name().key.len() > KEY_MAX => FORMAT_V4,
-            Self::Put { format, value, .. } if format.needs_version_4(value) => FORMAT_V4,
-            _ if self.needs_version_3() => FORMAT_V3,
+            Self::Put { format, value, .. } if format.needs_cluster_version_4(value) => FORMAT_V4,
+            _ if self.needs_cluster_version_3() => FORMAT_V3,
             _ => OLDEST_FORMAT,
         }
     }
 
-    /// Returns whether the change needs cluster version 3, which also introduced records without an expiry.
-    fn needs_version_3(&self) -> bool {
+    /// Returns whether the change needs cluster version 3, as internal records without an expiry do, for example.
+    fn needs_cluster_version_3(&self) -> bool {
         let Self::Put { name, meta, format, .. } = *self else { return self.name().database != 0 };
         format != ValueFormat::String
             || name.database != 0
@@ -303,37 +314,37 @@ impl<'a> EntryChange<'a> {
 }
 
 /// Reads a length, and rejects it if it exceeds `max`.
-fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, PieceError> {
+fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, SlotChunkError> {
     let length = u32::from_le_bytes(reader.take_array()?);
     match usize::try_from(length) {
         Ok(length) if length <= max => Ok(length),
-        _ => Err(PieceError::TooLong(length)),
+        _ => Err(SlotChunkError::TooLong(length)),
     }
 }
 
 /// A fully validated chunk of slot data.
-pub struct Piece<'a> {
+pub struct SlotChunk<'a> {
     /// The chunk's slot and position in the transfer.
-    pub header: PieceHeader,
+    pub header: SlotChunkHeader,
     format: u16,
     /// The concatenated, encoded changes.
     records: &'a [u8],
 }
 
-impl<'a> Piece<'a> {
+impl<'a> SlotChunk<'a> {
     /// Parses and validates a whole chunk.
     ///
     /// # Errors
     /// If the chunk is malformed.
-    pub fn parse(bytes: &'a [u8]) -> Result<Self, PieceError> {
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, SlotChunkError> {
         let mut reader = Reader(bytes);
-        let header = PieceHeader::read(&mut reader)?;
+        let header = SlotChunkHeader::read(&mut reader)?;
         let (records, format) = (reader.0, format_version(bytes).expect("the header was read"));
         while !reader.0.is_empty() {
             let change = EntryChange::read(&mut reader, format)?;
             let name = change.name();
             if !name.is_internal && Slot::of_key(name.key) != header.slot {
-                return Err(PieceError::BadKey(header.slot));
+                return Err(SlotChunkError::BadKey(header.slot));
             }
         }
         Ok(Self { header, format, records })
@@ -351,7 +362,7 @@ impl<'a> Piece<'a> {
     }
 
     /// Returns the chunk's changes, in order.
-    pub fn changes(&self) -> impl Iterator<Item = EntryChange<'a>> {
+    pub fn entry_changes(&self) -> impl Iterator<Item = EntryChange<'a>> {
         let (mut reader, format) = (Reader(self.records), self.format);
         std::iter::from_fn(move || EntryChange::read(&mut reader, format).ok())
     }
@@ -364,78 +375,88 @@ mod tests {
 
     use super::*;
 
-    fn sample_header() -> PieceHeader {
+    fn sample_header() -> SlotChunkHeader {
         let (slot, import_id) = (Slot::of_key(b"{a}"), Index(0x42));
-        let (old_hash, new_hash) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
+        let (hash_before, hash_after) = (0x0102_0304_0506_0708, 0x1112_1314_1516_1718);
         let slot_time = WallTime(0x2122_2324_2526_2728);
         let (is_last, is_final, sequence) = (false, true, 3);
-        PieceHeader { slot, is_last, is_final, import_id, sequence, old_hash, new_hash, slot_time }
+        SlotChunkHeader {
+            slot,
+            is_last,
+            is_final,
+            import_id,
+            sequence,
+            hash_before,
+            hash_after,
+            slot_time,
+        }
     }
 
-    const PERSISTENT_META: KeyMeta = KeyMeta { version: 0x31, expiry: 0 };
-    const EXPIRING_META: KeyMeta = KeyMeta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
+    const KEY_META_WITHOUT_EXPIRY: KeyMeta = KeyMeta { version: 0x31, expiry: 0 };
+    const KEY_META_WITH_TTL: KeyMeta = KeyMeta { version: 0x32, expiry: 0x0196_f8a1_2c00 };
 
-    const CHANGES: [EntryChange<'static>; 4] = [
-        put_string(Name::of_key(b"{a}one"), PERSISTENT_META, b"1"),
-        EntryChange::Remove { name: Name::of_key(b"{a}two") },
-        put_string(Name::of_key(b"{a}"), PERSISTENT_META, b""),
-        put_string(Name::of_record(b"told"), EXPIRING_META, b"OK"),
+    const SAMPLE_KEY_CHANGES: [EntryChange<'static>; 4] = [
+        put_string(Name::of_user_key(b"{a}one"), KEY_META_WITHOUT_EXPIRY, b"1"),
+        EntryChange::Remove { name: Name::of_user_key(b"{a}two") },
+        put_string(Name::of_user_key(b"{a}"), KEY_META_WITHOUT_EXPIRY, b""),
+        put_string(Name::of_internal_record(b"told"), KEY_META_WITH_TTL, b"OK"),
     ];
 
     const fn put_string<'a>(name: Name<'a>, meta: KeyMeta, value: &'a [u8]) -> EntryChange<'a> {
         EntryChange::Put { name, meta, format: ValueFormat::String, value }
     }
 
-    fn encoded_piece() -> Vec<u8> {
+    fn sample_encoded_piece() -> Vec<u8> {
         let mut bytes = Vec::new();
         sample_header().write(&mut bytes);
-        for change in CHANGES {
+        for change in SAMPLE_KEY_CHANGES {
             change.write(&mut bytes);
         }
-        mark_last_piece(&mut bytes);
+        mark_last_chunk(&mut bytes);
         bytes
     }
 
     #[test]
     fn the_encoding_matches_the_schema() {
-        expect_file!["../../../schema/slot.hex"].assert_eq(&hex_dump::of(&encoded_piece()));
+        expect_file!["../../../schema/slot.hex"].assert_eq(&hex_dump::of(&sample_encoded_piece()));
         let bytes =
-            hex_dump::bytes(include_str!("../../../schema/slot.hex"), encoded_piece().len());
-        let piece = Piece::parse(&bytes).expect("as it was written");
-        assert_eq!(piece.header, PieceHeader { is_last: true, ..sample_header() });
-        assert!(piece.changes().eq(CHANGES));
+            hex_dump::bytes(include_str!("../../../schema/slot.hex"), sample_encoded_piece().len());
+        let piece = SlotChunk::parse(&bytes).expect("as it was written");
+        assert_eq!(piece.header, SlotChunkHeader { is_last: true, ..sample_header() });
+        assert!(piece.entry_changes().eq(SAMPLE_KEY_CHANGES));
     }
 
     #[test]
     fn a_piece_truncated_within_a_record_is_rejected() {
-        let bytes = encoded_piece();
-        let error = |bytes: &[u8]| Piece::parse(bytes).err();
+        let bytes = sample_encoded_piece();
+        let error = |bytes: &[u8]| SlotChunk::parse(bytes).err();
         // Truncation between records gives a valid, shorter chunk. The content hash detects the missing records.
         let boundaries = [45, 70, 82, 103];
         assert_eq!(boundaries.map(|at| error(&bytes[..at])), [None; 4]);
         let cuts = (0..bytes.len()).filter(|at| !boundaries.contains(at));
         for cut in cuts {
-            assert_eq!(error(&bytes[..cut]), Some(PieceError::Truncated), "cut at {cut}");
+            assert_eq!(error(&bytes[..cut]), Some(SlotChunkError::Truncated), "cut at {cut}");
         }
     }
 
     #[test]
     fn each_corruption_gives_its_specific_error() {
         let error = |at: usize, patch: &[u8]| {
-            let mut bytes = encoded_piece();
+            let mut bytes = sample_encoded_piece();
             bytes[at..at + patch.len()].copy_from_slice(patch);
-            Piece::parse(&bytes).err()
+            SlotChunk::parse(&bytes).err()
         };
-        assert_eq!(error(0, &[1]), Some(PieceError::Format(1)));
-        assert_eq!(error(2, &[0, 0x40]), Some(PieceError::BadSlot(16_384)));
-        assert_eq!(error(FLAGS_OFFSET, &[4]), Some(PieceError::BadFlags(4)));
-        assert_eq!(error(45, &[0]), Some(PieceError::UnknownRecord(0)));
-        assert_eq!(error(46, &[4]), Some(PieceError::BadFlags(4)));
-        assert_eq!(error(47, &[0xff; 4]), Some(PieceError::TooLong(u32::MAX)));
-        assert_eq!(error(51, &[1, 0, 0x10]), Some(PieceError::TooLong((1 << 20) + 1)));
-        assert_eq!(error(64, b"b"), Some(PieceError::BadKey(sample_header().slot)));
-        let version = 0x4000_0000_0000_0031;
-        assert_eq!(error(62, &[0x40]), Some(PieceError::BadMeta { version, expiry: 0 }));
-        assert_eq!(error(63, b"b"), Some(PieceError::BadKey(sample_header().slot)));
+        assert_eq!(error(0, &[1]), Some(SlotChunkError::Format(1)));
+        assert_eq!(error(2, &[0, 0x40]), Some(SlotChunkError::BadSlot(16_384)));
+        assert_eq!(error(FLAGS_OFFSET, &[4]), Some(SlotChunkError::BadFlags(4)));
+        assert_eq!(error(45, &[0]), Some(SlotChunkError::UnknownRecord(0)));
+        assert_eq!(error(46, &[4]), Some(SlotChunkError::BadFlags(4)));
+        assert_eq!(error(47, &[0xff; 4]), Some(SlotChunkError::TooLong(u32::MAX)));
+        assert_eq!(error(51, &[1, 0, 0x10]), Some(SlotChunkError::TooLong((1 << 20) + 1)));
+        assert_eq!(error(64, b"b"), Some(SlotChunkError::BadKey(sample_header().slot)));
+        let invalid =
+            SlotChunkError::InvalidVersionOrExpiry { version: 0x4000_0000_0000_0031, expiry: 0 };
+        assert_eq!(error(62, &[0x40]), Some(invalid));
+        assert_eq!(error(63, b"b"), Some(SlotChunkError::BadKey(sample_header().slot)));
     }
 }

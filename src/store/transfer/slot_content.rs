@@ -8,61 +8,67 @@ use sunstar_base::{Slot, WallTime};
 
 use super::error::SlotError;
 use super::export::SlotExport;
-use super::piece::{EntryChange, Piece, PieceError, PieceHeader};
-use crate::indexes::{DB_MAP, DatabaseMap};
+use super::piece::{EntryChange, SlotChunk, SlotChunkError, SlotChunkHeader};
+use crate::indexes::{DATABASE_MAP_RECORD, DatabaseMap};
 use crate::slots::SlotTables;
 use crate::table::records::LIBRARIES_RECORD;
 use crate::table::{Entry, KeyMeta, Name, Table};
 use crate::tree::LazyFreeHandle;
 
-/// Key versions below this have the old format without a group ID, which no write since cluster version 2 produces.
-const LEGACY_KEY_VERSION_END: u64 = 1 << 42;
+/// Key versions below this were written under cluster version 1. Later ones include a group ID, and so are higher.
+const V1_KEY_VERSION_END: u64 = 1 << 42;
 
 /// A summary of a chunk of slot data, computed without the slot's earlier content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PieceSummary {
+pub struct SlotChunkSummary {
     /// The slot whose data the chunk carries.
     pub slot: Slot,
     /// The chunk's sequence number.
     pub sequence: u64,
     /// Whether this is the last chunk of its transfer round (one full or incremental copy of the slot).
-    pub ends_round: bool,
-    /// The slot's content hash before the full or incremental copy that this chunk is part of. Zero if empty.
-    pub old_hash: u64,
+    pub is_last: bool,
+    /// The hash of the slot's content before this chunk's full or incremental backup is applied; 0 for an empty slot.
+    pub hash_before: u64,
     /// The slot's content hash after the full or incremental copy that this chunk is part of.
-    pub new_hash: u64,
+    pub hash_after: u64,
     /// The wrapping sum of the hashes of the entries that the chunk writes.
     pub written_entries_hash: u64,
 }
 
-impl PieceSummary {
+impl SlotChunkSummary {
     /// Validates and summarises a chunk of slot data.
     ///
     /// # Errors
     /// If the chunk is malformed.
-    pub fn parse(bytes: &[u8]) -> Result<Self, PieceError> {
-        let piece = Piece::parse(bytes)?;
-        let hashes = piece.changes().map(|change| match change {
+    pub fn parse(bytes: &[u8]) -> Result<Self, SlotChunkError> {
+        let piece = SlotChunk::parse(bytes)?;
+        let hashes = piece.entry_changes().map(|change| match change {
             EntryChange::Put { name, meta, format, value } => name.record_hash(format, value, meta),
             EntryChange::Remove { .. } => 0,
         });
-        let PieceHeader { slot, sequence, is_last, old_hash, new_hash, .. } = piece.header;
-        let written_entries_hash = hashes.fold(0, u64::wrapping_add);
-        Ok(Self { slot, sequence, ends_round: is_last, old_hash, new_hash, written_entries_hash })
+        let SlotChunkHeader { slot, sequence, is_last, hash_before, hash_after, .. } = piece.header;
+        Ok(Self {
+            slot,
+            sequence,
+            is_last,
+            hash_before,
+            hash_after,
+            written_entries_hash: hashes.fold(0, u64::wrapping_add),
+        })
     }
 }
 
 /// The keys and records of one slot.
 pub struct SlotContent {
     slot: Slot,
-    /// The slot's entries. Of the table's totals, only the content hash is maintained.
-    table: Table,
+    /// The slot's entries. The table's content hash is kept up to date, but its counts and sizes are not.
+    key_table: Table,
 }
 
 impl SlotContent {
     /// An empty slot.
     pub fn new(slot: Slot) -> Self {
-        Self { slot, table: Table::new() }
+        Self { slot, key_table: Table::new() }
     }
 
     /// Returns the slot that this content belongs to.
@@ -72,24 +78,24 @@ impl SlotContent {
 
     /// The content that `slot` has in `tables`.
     pub fn from_tables(tables: &SlotTables, slot: Slot) -> Self {
-        Self { slot, table: tables.share_table(slot) }
+        Self { slot, key_table: tables.snapshot_slot_table(slot) }
     }
 
     /// Returns the table of the slot's entries.
-    pub const fn table(&self) -> &Table {
-        &self.table
+    pub const fn key_table(&self) -> &Table {
+        &self.key_table
     }
 
-    /// Applies the slot's next chunk. A round that starts from empty replaces the content.
+    /// Applies the next chunk of a full or incremental copy of the slot. A full copy replaces the content.
     ///
     /// # Errors
-    /// If the chunk is malformed, or the content hash is wrong at the end of its round.
+    /// If the chunk is malformed, or it is the copy's last and the content hash is then wrong.
     pub fn apply(&mut self, bytes: &[u8]) -> Result<(), SlotError> {
-        let piece = Piece::parse(bytes)?;
-        if (piece.header.sequence, piece.header.old_hash) == (0, 0) {
-            self.table = Table::new();
+        let piece = SlotChunk::parse(bytes)?;
+        if (piece.header.sequence, piece.header.hash_before) == (0, 0) {
+            self.key_table = Table::new();
         }
-        for change in piece.changes() {
+        for change in piece.entry_changes() {
             match change {
                 EntryChange::Put { name, meta, format, value } => {
                     self.put(name, |entry| {
@@ -99,7 +105,7 @@ impl SlotContent {
                 EntryChange::Remove { name } => self.remove(name),
             }
         }
-        let (expected, found) = (piece.header.new_hash, self.content_hash());
+        let (expected, found) = (piece.header.hash_after, self.content_hash());
         if piece.header.is_last && found != expected {
             return Err(SlotError::WrongContent { slot: self.slot, expected, found });
         }
@@ -108,31 +114,31 @@ impl SlotContent {
 
     /// Returns the content hash, as a group would compute it for this slot.
     pub fn content_hash(&self) -> u64 {
-        self.table.totals().content_hash
+        self.key_table.totals().content_hash
     }
 
     /// Hashes the data that a restore preserves: keys, values, expiries and the results of at-most-once (`ONCE`) calls.
     pub fn digest(&self) -> u64 {
-        let hash = |it: &Entry| with_version(it, 0).content_hash();
+        let hash = |it: &Entry| clone_with_key_version(it, 0).content_hash();
         self.persistent_entries().map(hash).fold(0, u64::wrapping_add)
     }
 
     /// Returns the number of user keys.
     pub fn key_count(&self) -> usize {
-        self.table.entries().filter(|entry| !entry.is_record()).count()
+        self.key_table.entries().filter(|entry| !entry.is_internal_record()).count()
     }
 
     /// Returns the databases that have keys in this slot, in ascending order.
     pub fn databases(&self) -> impl Iterator<Item = u8> {
-        let keys = self.table.entries().filter(|entry| !entry.is_record());
+        let keys = self.key_table.entries().filter(|entry| !entry.is_internal_record());
         let stored = keys.fold(0_u16, |all, entry| all | 1 << entry.name().database);
-        let order = DatabaseMap::from_table(&self.table);
+        let order = DatabaseMap::from_table(&self.key_table);
         (0..DATABASES).filter(move |&database| stored >> order.stored_number(database) & 1 == 1)
     }
 
     /// Returns the code of each function library, if this is the slot that stores the cluster's libraries.
     pub fn libraries(&self) -> Vec<&[u8]> {
-        let record = self.table.get(Name::of_record(LIBRARIES_RECORD));
+        let record = self.key_table.get(Name::of_internal_record(LIBRARIES_RECORD));
         let parts = record.and_then(|it| arguments_of(it.value())).unwrap_or_default();
         parts.into_iter().skip(1).filter_map(|it| arguments_of(it)?.get(1).copied()).collect()
     }
@@ -149,10 +155,10 @@ impl SlotContent {
     /// The keys of a database that hold strings, each with its value and its expiry in the slot's time, or 0.
     pub fn strings(&self, database: u8) -> impl Iterator<Item = (&[u8], Cow<'_, [u8]>, u64)> {
         let keys = self.keys_in(database);
-        keys.filter_map(|entry| Some((entry.key(), entry.text()?.bytes(), entry.expiry())))
+        keys.filter_map(|entry| Some((entry.key(), entry.as_string()?.bytes(), entry.expiry())))
     }
 
-    /// The earliest expiry of any key, field or record, in the slot's time.
+    /// The earliest expiry time of any key, hash field or internal record, by the slot's own clock (not Unix time).
     pub fn first_expiry(&self) -> Option<u64> {
         let deadlines =
             self.persistent_entries().flat_map(|it| [it.expiry(), it.first_field_deadline()]);
@@ -164,13 +170,14 @@ impl SlotContent {
     /// All entries get one version, derived from `salt`. Their old versions could equal those of later writes in
     /// the new cluster, and `WATCH` would miss such a write.
     pub fn export_for_restore(&self, salt: u64, first: Option<(&[u8], &[u8])>) -> SlotExport {
-        let version = (salt % LEGACY_KEY_VERSION_END).max(1);
-        let database = DatabaseMap::from_table(&self.table).stored_number(0);
-        let first = first.map(|(key, value)| (Name { database, ..Name::of_key(key) }, value));
+        let version = (salt % V1_KEY_VERSION_END).max(1);
+        let database = DatabaseMap::from_table(&self.key_table).stored_number(0);
+        let first = first.map(|(key, value)| (Name { database, ..Name::of_user_key(key) }, value));
         let mut restored = Self::new(self.slot);
-        // Store the `SWAPDB` mapping before the key `first`, or that key is in the wrong database until the last chunk.
-        if let Some(order) = self.table.get(DB_MAP) {
-            restored.put(DB_MAP, |new| *new = with_version(order, version));
+        // Export the `SWAPDB` mapping ahead of the key `first`. Otherwise that key would appear in the wrong database
+        // until the slot's last chunk is restored.
+        if let Some(order) = self.key_table.get(DATABASE_MAP_RECORD) {
+            restored.put(DATABASE_MAP_RECORD, |new| *new = clone_with_key_version(order, version));
         }
         if let Some((name, value)) = first {
             restored.put(name, |entry| entry.set(value, KeyMeta { version, expiry: 0 }));
@@ -178,42 +185,42 @@ impl SlotContent {
         for entry in
             self.persistent_entries().filter(|it| first.is_none_or(|(name, _)| name != it.name()))
         {
-            restored.put(entry.name(), |new| *new = with_version(entry, version));
+            restored.put(entry.name(), |new| *new = clone_with_key_version(entry, version));
         }
-        SlotExport::new(self.slot, restored.table, false, WallTime(0))
+        SlotExport::new(self.slot, restored.key_table, false, WallTime(0))
     }
 
     fn keys_in(&self, database: u8) -> impl Iterator<Item = &Entry> {
-        let stored = DatabaseMap::from_table(&self.table).stored_number(database);
-        self.table.entries().filter(move |entry| entry.is_key_in(stored))
+        let stored = DatabaseMap::from_table(&self.key_table).stored_number(database);
+        self.key_table.entries().filter(move |entry| entry.is_user_key_in_database(stored))
     }
 
     /// Returns all entries except transient records, such as watch marks and waiters, which belong to connections.
     fn persistent_entries(&self) -> impl Iterator<Item = &Entry> {
-        self.table.entries().filter(|entry| !entry.name().is_transient())
+        self.key_table.entries().filter(|entry| !entry.name().is_transient_record())
     }
 
     pub(super) fn put(&mut self, name: Name<'_>, write: impl FnOnce(&mut Entry)) {
-        let found = self.table.find(name.hash(), name);
-        let position = found.unwrap_or_else(|| self.table.push(name, &[], KeyMeta::default()));
-        let (entry, sums) = self.table.entry_mut(position);
+        let found = self.key_table.find(name.hash(), name);
+        let position = found.unwrap_or_else(|| self.key_table.push(name, &[], KeyMeta::default()));
+        let (entry, sums) = self.key_table.entry_mut(position);
         let before = found.map_or(0, |_| entry.content_hash());
         let old = entry.deadlines().earliest();
         write(entry);
         sums.replace_hash(before, entry.content_hash());
         let new = entry.deadlines().earliest();
-        self.table.update_deadline(position, name.hash(), old, new);
+        self.key_table.update_deadline(position, name.hash(), old, new);
     }
 
     fn remove(&mut self, name: Name<'_>) {
-        let Some(position) = self.table.find(name.hash(), name) else { return };
-        let (entry, sums) = self.table.entry_mut(position);
+        let Some(position) = self.key_table.find(name.hash(), name) else { return };
+        let (entry, sums) = self.key_table.entry_mut(position);
         sums.replace_hash(entry.content_hash(), 0);
-        self.table.remove(position);
+        self.key_table.remove(position);
     }
 }
 
-fn with_version(entry: &Entry, version: u64) -> Entry {
+fn clone_with_key_version(entry: &Entry, version: u64) -> Entry {
     let mut entry = entry.clone();
     entry.set_version(version);
     entry

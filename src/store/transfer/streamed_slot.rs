@@ -1,7 +1,7 @@
-//! Writes a slot to an RDB file directly from the chunks of a full transfer round.
+//! Writes a slot to an RDB file straight from its transfer chunks, without rebuilding its keys in memory.
 //!
-//! A node does this for `SYNC` while holding its own data, nearly all of which may be in one slot. So only internal
-//! records are rebuilt. The parts of a large value are consecutive, and are read once to count and once to write.
+//! A node that answers `SYNC` may lack memory for a second copy, since one slot may hold nearly all its data. Only
+//! internal records are rebuilt. A large value's parts are consecutive, and are read twice: to count and to write.
 
 use std::io::{self, ErrorKind, Write};
 
@@ -9,43 +9,43 @@ use sunstar_base::Slot;
 use sunstar_base::limits::DATABASES;
 use sunstar_rdb::Writer;
 
-use super::piece::{EntryChange, Piece};
+use super::piece::{EntryChange, SlotChunk};
 use super::slot_content::SlotContent;
-use crate::collection::{PartSource, ValueFormat, write_parts};
+use crate::collection::{ForEachValuePartFn, ValueFormat, write_parts};
 use crate::indexes::DatabaseMap;
 use crate::string::StringPart;
 use crate::table::{Entry, KeyMeta};
 use crate::tree::LazyFreeHandle;
 
 /// A repeatable callback that returns an exported slot's chunk by number, or `None` after the last.
-pub type PieceSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
+pub type SlotChunkSource<'a> = &'a dyn Fn(usize) -> io::Result<Option<Vec<u8>>>;
 
 /// A full slot export whose keys are streamed from its chunks instead of being loaded into memory.
-pub struct StreamedSlot<'a> {
-    pieces: PieceSource<'a>,
+pub struct StreamingSlotExport<'a> {
+    chunk_source: SlotChunkSource<'a>,
     records: SlotContent,
     key_count: usize,
     digest: u64,
 }
 
-impl<'a> StreamedSlot<'a> {
+impl<'a> StreamingSlotExport<'a> {
     /// Scans the chunks once to load the internal records and count the keys. Their hashes must have been checked.
     ///
     /// # Errors
     /// If a piece cannot be read.
-    pub fn read(slot: Slot, pieces: PieceSource<'a>) -> io::Result<Self> {
-        let mut round = Self { pieces, records: SlotContent::new(slot), key_count: 0, digest: 0 };
-        for_each_piece(pieces, 0, |_, changes| {
+    pub fn read(slot: Slot, chunk_source: SlotChunkSource<'a>) -> io::Result<Self> {
+        let mut round =
+            Self { chunk_source, records: SlotContent::new(slot), key_count: 0, digest: 0 };
+        for_each_slot_chunk(chunk_source, 0, |_, changes| {
             for &change in changes {
                 let EntryChange::Put { name, meta, format, value } = change else { continue };
                 if name.is_internal {
-                    round
-                        .records
-                        .put(name, |it| it.load(format, value, meta, LazyFreeHandle::default()));
+                    let records = &mut round.records;
+                    records.put(name, |it| it.load(format, value, meta, LazyFreeHandle::default()));
                 } else if !format.is_continuation() {
                     round.key_count += 1;
                 }
-                if !name.is_transient() {
+                if !name.is_transient_record() {
                     let hash = name.record_hash(format, value, KeyMeta { version: 0, ..meta });
                     round.digest = round.digest.wrapping_add(hash);
                 }
@@ -70,8 +70,8 @@ impl<'a> StreamedSlot<'a> {
         self.digest
     }
 
-    /// Writes all keys, adding `ahead_ms` to deadlines to get Unix times. Calls `on_versioned` with the key of each stream
-    /// that [`sunstar_rdb::Element::has_versioned_encoding`] flags.
+    /// Writes all keys as RDB, adding `ahead_ms` to expiry times to get Unix times. Calls `on_versioned` with the key
+    /// of each stream whose encoding depends on the Redis version ([`sunstar_rdb::Element::differs_by_redis_version`]).
     ///
     /// # Errors
     /// If a chunk cannot be read, or the writer fails.
@@ -81,8 +81,8 @@ impl<'a> StreamedSlot<'a> {
         ahead_ms: i64,
         mut on_versioned: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        let order = DatabaseMap::from_table(self.records.table());
-        for_each_piece(self.pieces, 0, |number, changes| {
+        let order = DatabaseMap::from_table(self.records.key_table());
+        for_each_slot_chunk(self.chunk_source, 0, |number, changes| {
             for (at, &change) in changes.iter().enumerate() {
                 let EntryChange::Put { name, meta: KeyMeta { expiry, .. }, format, value } = change
                 else {
@@ -91,11 +91,11 @@ impl<'a> StreamedSlot<'a> {
                 let database = (0..DATABASES).find(|&it| order.stored_number(it) == name.database);
                 let Some(database) = database.filter(|_| !name.is_internal) else { continue };
                 let unix_expiry = (expiry != 0).then(|| ahead_ms.saturating_add_unsigned(expiry));
-                let parts: PartSource<'_> = &|visit| {
+                let parts: ForEachValuePartFn<'_> = &|visit| {
                     visit(value)?;
-                    if visit_later_value_parts(format, &changes[at + 1..], visit)? {
-                        for_each_piece(self.pieces, number + 1, |_, later| {
-                            visit_later_value_parts(format, later, visit)
+                    if visit_continuation_parts(format, &changes[at + 1..], visit)? {
+                        for_each_slot_chunk(self.chunk_source, number + 1, |_, later| {
+                            visit_continuation_parts(format, later, visit)
                         })?;
                     }
                     Ok(())
@@ -124,17 +124,17 @@ impl<'a> StreamedSlot<'a> {
     }
 }
 
-/// Calls `visit` with the index and key changes of each slot data chunk from `first` on, until it returns false.
-fn for_each_piece(
-    pieces: PieceSource<'_>,
+/// Passes each chunk's number and changed keys to `visit`, starting at chunk `first`, until it returns false.
+fn for_each_slot_chunk(
+    pieces: SlotChunkSource<'_>,
     first: usize,
     mut visit: impl FnMut(usize, &[EntryChange<'_>]) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut number = first;
     while let Some(bytes) = pieces(number)? {
         let piece =
-            Piece::parse(&bytes).map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
-        if !visit(number, &piece.changes().collect::<Vec<_>>())? {
+            SlotChunk::parse(&bytes).map_err(|it| io::Error::new(ErrorKind::InvalidData, it))?;
+        if !visit(number, &piece.entry_changes().collect::<Vec<_>>())? {
             break;
         }
         number += 1;
@@ -142,9 +142,9 @@ fn for_each_piece(
     Ok(())
 }
 
-/// Visits the leading `changes` that are further segments of a large value whose first segment has the format `first`.
-/// Returns whether all of `changes` were.
-fn visit_later_value_parts(
+/// A large value is split over consecutive changes; `first` is the format of its first part. Calls `visit` on its
+/// further parts at the start of `changes`. Returns whether all of `changes` belong to the value.
+fn visit_continuation_parts(
     first: ValueFormat,
     changes: &[EntryChange<'_>],
     visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
@@ -166,7 +166,7 @@ fn write_long_string(
     writer: &mut Writer<impl Write>,
     key: &[u8],
     expiry_ms: Option<i64>,
-    parts: PartSource<'_>,
+    parts: ForEachValuePartFn<'_>,
 ) -> io::Result<()> {
     let (mut length, mut written) = (0, 0);
     parts(&mut |part| {

@@ -40,18 +40,21 @@ const NO_PREFETCH_ITEMS_MAX: usize = 15;
 
 pub(super) const ITEM_BYTES_MAX: usize = BLOCK_BYTES_MAX - block_size_for(1, 0, 0);
 
-/// Two (item count, bytes) limits. A leaf block within either is small enough to be merged with a sibling.
-const MERGE_AT: [(usize, usize); 2] = [(64, 496), (15, 888)];
+/// A leaf may be merged with a sibling if it is within either of these two (item count, bytes) limits.
+const LEAF_MERGE_THRESHOLDS: [(usize, usize); 2] = [(64, 496), (15, 888)];
 
 // Two sparse blocks must fit in one, even if their sort keys then need the full eight bytes.
-const _: () = assert!(2 * (MERGE_AT[0].0 * WORD_BYTES + MERGE_AT[0].1) <= BLOCK_BYTES_MAX);
-const _: () = assert!(2 * (MERGE_AT[1].0 * WORD_BYTES + MERGE_AT[1].1) <= BLOCK_BYTES_MAX);
+const _: () = {
+    let [many, few] = LEAF_MERGE_THRESHOLDS;
+    assert!(2 * (many.0 * WORD_BYTES + many.1) <= BLOCK_BYTES_MAX);
+    assert!(2 * (few.0 * WORD_BYTES + few.1) <= BLOCK_BYTES_MAX);
+};
 
 static ZEROS: [u8; BLOCK_BYTES_MAX] = [0; BLOCK_BYTES_MAX];
 
 /// A non-empty block of sorted tree items. Clones share its bytes, copy-on-write.
 #[derive(Clone)]
-pub(crate) struct Block(Rc<[u8]>);
+pub(crate) struct SortedItemBlock(Rc<[u8]>);
 
 #[derive(Clone, Copy)]
 struct BlockHeader {
@@ -64,20 +67,20 @@ struct BlockHeader {
 /// The encoding of a block's numeric sort keys: each is `base + (distance << shift)`, with `width` bytes per distance.
 #[derive(Clone, Copy)]
 struct SortKeyEncoding {
-    base: u64,
-    shift: u8,
+    base_sort_key: u64,
+    delta_shift_bits: u8,
     width: u8,
 }
 
-/// Whether a sort key encoding covers a wider range than needed, so that a growing block is rarely re-encoded.
+/// Whether a block's sort keys are encoded with range to spare, so that inserts rarely force a re-encoding.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum KeyRangeHeadroom {
-    Spare,
-    None,
+enum SortKeyEncodingSlack {
+    ExtraQuarter,
+    ExactFit,
 }
 
 /// Read operations.
-impl Block {
+impl SortedItemBlock {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.header().len
@@ -94,8 +97,9 @@ impl Block {
     }
 
     #[inline]
-    pub(super) fn is_sparse(&self) -> bool {
-        MERGE_AT.iter().any(|&(len_max, size_max)| self.len() <= len_max && self.size() <= size_max)
+    pub(super) fn is_underfull(&self) -> bool {
+        let is_within = |(len_max, size_max)| self.len() <= len_max && self.size() <= size_max;
+        LEAF_MERGE_THRESHOLDS.into_iter().any(is_within)
     }
 
     #[inline(always)]
@@ -129,7 +133,7 @@ impl Block {
             Ordering::Greater if len == 1 => return Err(0),
             Ordering::Greater => {}
         }
-        let Range { mut start, mut end } = self.positions_of(order, len - 1);
+        let Range { mut start, mut end } = self.positions_with_sort_key(order, len - 1);
         while start < end {
             let middle = start + (end - start) / 2;
             match compare_names(self.name_and_value(middle).0, name) {
@@ -143,8 +147,8 @@ impl Block {
 
     /// Returns where to split a full block of several items for an insertion at `at`.
     ///
-    /// Splitting in half would leave blocks half full under ascending inserts. So the split is made where such a run
-    /// continues, or at a gap far larger than all others, as between a stream's entries and its groups.
+    /// Ascending inserts split at the insertion point, since splitting in the middle would leave blocks half full. A
+    /// huge gap between sort keys is preferred, such as the one between a stream's entries and its consumer groups.
     pub(super) fn split_point(&self, at: usize) -> usize {
         let header @ BlockHeader { len, split_hint, .. } = self.header();
         let order = |at| header.sort_key(&self.0, at);
@@ -156,7 +160,7 @@ impl Block {
 
     /// Returns the positions of the items with this sort key, among the first `len` items.
     #[inline]
-    fn positions_of(&self, order: u64, len: usize) -> Range<usize> {
+    fn positions_with_sort_key(&self, order: u64, len: usize) -> Range<usize> {
         let header = self.header();
         let order_at = |at| header.sort_key(&self.0, at);
         let (first, last) = (order_at(0), order_at(len - 1));
@@ -212,13 +216,14 @@ impl Block {
 }
 
 /// Operations that modify the contents.
-impl Block {
+impl SortedItemBlock {
     /// Builds a block from sorted items, which must fit in one.
     pub(super) fn from_items<'a>(items: impl Iterator<Item = Item<'a>> + Clone) -> Self {
-        // Reserve no spare range of sort keys if that makes the encoded keys too wide for the items to fit in a block.
-        let (header, size) = Some(BlockHeader::for_items(items.clone(), KeyRangeHeadroom::Spare))
+        // Leave room for future sort keys, unless the wider key encoding would make the items overflow the block.
+        let layout = |slack| BlockHeader::for_items(items.clone(), slack);
+        let (header, size) = Some(layout(SortKeyEncodingSlack::ExtraQuarter))
             .filter(|&(_, size)| size <= BLOCK_BYTES_MAX)
-            .unwrap_or_else(|| BlockHeader::for_items(items.clone(), KeyRangeHeadroom::None));
+            .unwrap_or_else(|| layout(SortKeyEncodingSlack::ExactFit));
         let mut block = Self::zeroed(size);
         let bytes = block.bytes_mut();
         header.write(bytes);
@@ -236,7 +241,7 @@ impl Block {
     /// Inserts `item` at `at`, and returns false if it does not fit.
     pub(super) fn try_insert(&mut self, at: usize, item: Item<'_>) -> bool {
         let old @ BlockHeader { encoding, len, .. } = self.header();
-        if !encoding.covers(item.order) {
+        if !encoding.can_encode_sort_key(item.order) {
             return self.try_insert_reencoding(at, item);
         }
         let width = usize::from(encoding.width);
@@ -261,22 +266,22 @@ impl Block {
     fn try_insert_reencoding(&mut self, at: usize, item: Item<'_>) -> bool {
         let len = self.len();
         let items = self.items(0..at).chain(iter::once(item)).chain(self.items(at..len));
-        let has_room =
-            self.can_insert(at, BlockHeader::for_items(items.clone(), KeyRangeHeadroom::Spare).1);
+        let (_, size) = BlockHeader::for_items(items.clone(), SortKeyEncodingSlack::ExtraQuarter);
+        let has_room = self.can_insert(at, size);
         if has_room {
             *self = Self::from_items(items);
         }
         has_room
     }
 
-    /// Returns whether the item fits in the block when written with [`Self::replace`].
+    /// Returns whether the item fits in the block when written with [`Self::replace_item`].
     #[inline]
     pub(super) fn can_replace(&self, at: usize, item: Item<'_>) -> bool {
         self.size_after_replace(at, item) <= BLOCK_BYTES_MAX
     }
 
     /// Replaces the item at `at` with one that has the same key. Moves no other item if the size is unchanged.
-    pub(super) fn replace(&mut self, at: usize, item: Item<'_>) {
+    pub(super) fn replace_item(&mut self, at: usize, item: Item<'_>) {
         let (len, size) = (self.len(), self.size_after_replace(at, item));
         item.write(resize_item(self.reserve(size), at, len, item.size()));
         self.maybe_shrink();
@@ -361,7 +366,7 @@ impl BlockHeader {
     /// Returns the header and the size in bytes of a block that would hold the sorted `items`.
     fn for_items<'a>(
         mut items: impl Iterator<Item = Item<'a>>,
-        headroom: KeyRangeHeadroom,
+        headroom: SortKeyEncodingSlack,
     ) -> (Self, usize) {
         let first = items.next().expect("no block is empty");
         let (mut len, mut bytes, mut spread, mut bits) = (1, first.size(), 0, 0);
@@ -376,19 +381,20 @@ impl BlockHeader {
 
     #[inline]
     fn read(bytes: &[u8]) -> Self {
-        let [base @ .., shift, width, len, next] =
+        let [base @ .., delta_shift_bits, width, len, next] =
             *bytes.first_chunk::<HEADER_BYTES>().expect("a block has a header");
-        let encoding = SortKeyEncoding { base: u64::from_le_bytes(base), shift, width };
+        let encoding =
+            SortKeyEncoding { base_sort_key: u64::from_le_bytes(base), delta_shift_bits, width };
         Self { encoding, len: len.into(), split_hint: next.into() }
     }
 
     #[inline]
     fn write(self, bytes: &mut [u8]) {
-        let SortKeyEncoding { base, shift, width } = self.encoding;
+        let SortKeyEncoding { base_sort_key, delta_shift_bits, width } = self.encoding;
         let [len, next] =
             [self.len, self.split_hint].map(|it| u8::try_from(it).expect("items are few"));
-        bytes[..WORD_BYTES].copy_from_slice(&base.to_le_bytes());
-        bytes[WORD_BYTES..HEADER_BYTES].copy_from_slice(&[shift, width, len, next]);
+        bytes[..WORD_BYTES].copy_from_slice(&base_sort_key.to_le_bytes());
+        bytes[WORD_BYTES..HEADER_BYTES].copy_from_slice(&[delta_shift_bits, width, len, next]);
     }
 
     /// Returns the offset of item `at`'s sort key. The mask bounds `at`, so the compiler omits overflow checks.
@@ -397,7 +403,7 @@ impl BlockHeader {
         span_offset(self.len + 1) + (at & 0xffff) * usize::from(self.encoding.width)
     }
 
-    /// Returns the range of the big-endian word whose low bytes hold item `at`'s encoded sort key.
+    /// Returns the range of the 8 bytes that end with item `at`'s encoded sort key, to be read as a big-endian `u64`.
     #[inline]
     fn sort_key_word_range(self, at: usize) -> Range<usize> {
         let end = self.key_offset(at) + usize::from(self.encoding.width);
@@ -411,40 +417,43 @@ impl BlockHeader {
 
     #[inline]
     fn sort_key(self, bytes: &[u8], at: usize) -> u64 {
-        let distance = self.sort_key_word(bytes, at) & self.encoding.delta_max();
-        self.encoding.base.wrapping_add(distance.wrapping_shl(self.encoding.shift.into()))
+        let distance = self.sort_key_word(bytes, at) & self.encoding.encodable_key_delta_max();
+        let SortKeyEncoding { base_sort_key, delta_shift_bits, .. } = self.encoding;
+        base_sort_key.wrapping_add(distance.wrapping_shl(delta_shift_bits.into()))
     }
 
     #[inline]
     fn set_sort_key(self, bytes: &mut [u8], at: usize, order: u64) {
-        let distance = (order - self.encoding.base) >> self.encoding.shift;
-        let word = self.sort_key_word(bytes, at) & !self.encoding.delta_max() | distance;
+        let distance = (order - self.encoding.base_sort_key) >> self.encoding.delta_shift_bits;
+        let word =
+            self.sort_key_word(bytes, at) & !self.encoding.encodable_key_delta_max() | distance;
         bytes[self.sort_key_word_range(at)].copy_from_slice(&word.to_be_bytes());
     }
 }
 
 impl SortKeyEncoding {
-    /// Creates an encoding for the sort keys `first..=first + spread`, whose lowest `shift` bits are equal. The keys
-    /// are centred in the encodable range.
-    fn new(first: u64, spread: u64, shift: u32, headroom: KeyRangeHeadroom) -> Self {
+    /// Creates a delta encoding for the sort keys `first..=first + spread`, omitting the low `shift` bits, which they
+    /// share. The base is chosen to leave equal room for smaller and larger keys.
+    fn new(first: u64, spread: u64, shift: u32, headroom: SortKeyEncodingSlack) -> Self {
         let steps = spread >> shift;
-        let spare = if headroom == KeyRangeHeadroom::Spare { steps / 4 } else { 0 };
+        let spare = if headroom == SortKeyEncodingSlack::ExtraQuarter { steps / 4 } else { 0 };
         let width = (u64::BITS - steps.saturating_add(spare).leading_zeros()).div_ceil(8);
         let [shift, width] = [shift, width].map(|it| u8::try_from(it).expect("it is below 64"));
-        let code = Self { base: first, shift, width };
-        let below = ((code.delta_max() - steps) / 2).min(first >> shift);
-        Self { base: first - (below << shift), ..code }
+        let code = Self { base_sort_key: first, delta_shift_bits: shift, width };
+        let below = ((code.encodable_key_delta_max() - steps) / 2).min(first >> shift);
+        Self { base_sort_key: first - (below << shift), ..code }
     }
 
     #[inline]
-    fn delta_max(self) -> u64 {
+    fn encodable_key_delta_max(self) -> u64 {
         !u64::MAX.unbounded_shl(8 * u32::from(self.width))
     }
 
     #[inline]
-    fn covers(self, order: u64) -> bool {
-        order.checked_sub(self.base).is_some_and(|above| {
-            above.trailing_zeros() >= self.shift.into() && above >> self.shift <= self.delta_max()
+    fn can_encode_sort_key(self, order: u64) -> bool {
+        order.checked_sub(self.base_sort_key).is_some_and(|above| {
+            above.trailing_zeros() >= self.delta_shift_bits.into()
+                && above >> self.delta_shift_bits <= self.encodable_key_delta_max()
         })
     }
 }

@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::hint::black_box;
 use std::rc::Rc;
 
-use super::block::Block;
+use super::block::SortedItemBlock;
 use super::item::{Item, Key, compare_names};
 use super::leaf::Leaf;
 use super::short_bytes::ShortBytes;
@@ -15,7 +15,7 @@ use super::short_bytes::ShortBytes;
 /// The number of children at which a branch node is split.
 const FANOUT: usize = 32;
 
-const LINE_KEYS: usize = 8;
+const KEYS_PER_CACHE_LINE: usize = 8;
 
 /// A copy-on-write tree node. No node is empty, and all leaves have the same depth.
 #[derive(Clone)]
@@ -73,9 +73,9 @@ impl Node {
 
     /// Returns whether the node is small enough to be merged with a sparse sibling.
     #[inline]
-    fn is_sparse(&self) -> bool {
+    fn is_underfull(&self) -> bool {
         match self {
-            Self::Leaf(Leaf::Block(block)) => block.is_sparse(),
+            Self::Leaf(Leaf::Block(block)) => block.is_underfull(),
             Self::Leaf(Leaf::Oversized(_)) => false,
             Self::Branch(branch) => branch.len() < FANOUT / 2,
         }
@@ -84,20 +84,20 @@ impl Node {
 
 impl Separator {
     /// Returns a separator just below `right`, so that keys between the two items go to the left node.
-    pub(super) fn below(right: Item<'_>, left: Item<'_>) -> Self {
+    pub(super) fn just_below_item(right: Item<'_>, left: Item<'_>) -> Self {
         let Item { order, name, .. } = right;
         if left.order != order {
             return Self { sort_key: order, name: SeparatorName::default() };
         }
         let common = left.name.iter().zip(name).take_while(|(one, other)| one == other).count();
-        let name = SeparatorName::from_name(Item { name: &name[..=common], ..right });
+        let name = SeparatorName::from_item_name(Item { name: &name[..=common], ..right });
         Self { sort_key: order, name }
     }
 
     /// Returns a separator just above `left`, so that sort keys between the two items go to the right node.
     pub(super) fn just_above(left: Item<'_>, right: Item<'_>) -> Self {
         if left.order == right.order {
-            return Self::below(right, left);
+            return Self::just_below_item(right, left);
         }
         Self { sort_key: left.order + 1, name: SeparatorName::default() }
     }
@@ -123,9 +123,8 @@ impl Branch {
     /// Prefetches the cache lines that [`Self::child_for`] reads.
     #[inline]
     pub(super) fn prefetch(&self) {
-        black_box(
-            self.sort_keys.iter().step_by(LINE_KEYS).fold(self.len() as u64, |sum, it| sum ^ it),
-        );
+        let one_per_line = self.sort_keys.iter().step_by(KEYS_PER_CACHE_LINE);
+        black_box(one_per_line.fold(self.len() as u64, |sum, it| sum ^ it));
     }
 
     /// Returns the number of items in the subtrees of the children before `at`.
@@ -139,14 +138,11 @@ impl Branch {
     #[expect(clippy::inline_always, reason = "the step of each search, and shorter than a call")]
     pub(super) fn child_for(&self, (order, name): Key<'_>) -> usize {
         let at = self.last_child_where(|bound| bound < order);
-        if self.sort_keys.get(at + 1) == Some(&order) {
-            self.child_by_name(at, (order, name))
-        } else {
-            at
-        }
+        let is_tie = self.sort_keys.get(at + 1) == Some(&order);
+        if is_tie { self.child_by_name(at, (order, name)) } else { at }
     }
 
-    /// Finds the child by name when the separators after child `at` have the same numeric part as the key.
+    /// Finds the child for a (number, name) key by comparing names, when the children after `at` tie on the number.
     #[inline(never)]
     fn child_by_name(&self, at: usize, (order, name): Key<'_>) -> usize {
         let (mut first, mut last) = (at, self.len() - 1);
@@ -191,9 +187,10 @@ impl Branch {
     /// counting loads all cache lines in parallel.
     #[inline]
     fn last_child_where(&self, is_before: impl Fn(u64) -> bool) -> usize {
-        let lines = self.sort_keys.as_chunks::<LINE_KEYS>().0;
+        let lines = self.sort_keys.as_chunks::<KEYS_PER_CACHE_LINE>().0;
         let line = lines[1..].iter().filter(|line| is_before(line[0])).count();
-        line * LINE_KEYS + lines[line][1..].iter().filter(|&&order| is_before(order)).count()
+        line * KEYS_PER_CACHE_LINE
+            + lines[line][1..].iter().filter(|&&order| is_before(order)).count()
     }
 }
 
@@ -232,7 +229,7 @@ impl Branch {
     pub(super) fn rebalance_child(&mut self, at: usize) {
         if self.item_counts[at] == 0 {
             self.remove(at);
-        } else if self.node(at).is_sparse() && !self.maybe_merge(at) && at > 0 {
+        } else if self.node(at).is_underfull() && !self.maybe_merge(at) && at > 0 {
             self.maybe_merge(at - 1);
         }
     }
@@ -254,15 +251,15 @@ impl Branch {
     /// Joins the child at `at` and the next one if both are sparse.
     fn maybe_merge(&mut self, at: usize) -> bool {
         let both = self.children.get(at..at + 2);
-        if !both.is_some_and(|both| both.iter().all(|(_, node)| node.is_sparse())) {
+        if !both.is_some_and(|both| both.iter().all(|(_, node)| node.is_underfull())) {
             return false;
         }
         let DetachedChild { separator, item_count, node } = self.remove(at + 1);
         self.item_counts[at] += item_count;
         match (&mut self.children[at].1, node) {
             (Node::Leaf(Leaf::Block(left)), Node::Leaf(Leaf::Block(right))) => {
-                *left =
-                    Block::from_items(left.items(0..left.len()).chain(right.items(0..right.len())));
+                let items = left.items(0..left.len()).chain(right.items(0..right.len()));
+                *left = SortedItemBlock::from_items(items);
             }
             (Node::Branch(left), Node::Branch(right)) => {
                 let (left, mut right) = (Rc::make_mut(left), Rc::unwrap_or_clone(right));

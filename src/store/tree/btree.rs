@@ -7,7 +7,7 @@ use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::block::Block;
+use super::block::SortedItemBlock;
 use super::branch::{Branch, DetachedChild, Node, Separator};
 use super::item::{Item, Key};
 use super::leaf::Leaf;
@@ -21,8 +21,8 @@ pub(crate) struct Tree {
 /// An item to insert into the tree, optionally with an already allocated leaf node that holds it.
 pub(crate) struct NewItem<'a> {
     pub(crate) item: Item<'a>,
-    /// A leaf that holds only this item, which avoids copying an oversized item.
-    pub(crate) leaf: Option<&'a Leaf>,
+    /// An existing leaf that holds only this item. The tree can adopt it instead of copying a very large item.
+    pub(crate) prebuilt_leaf: Option<&'a Leaf>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(crate) struct SearchHint<'a>(Option<(&'a Leaf, usize)>);
 impl Tree {
     /// Returns the bytes of the root if it is a leaf block, for [`prefetch_keys`](crate::slots::prefetch_keys).
     #[inline]
-    pub(crate) fn single_block_bytes(&self) -> Option<&[u8]> {
+    pub(crate) fn contents_if_single_block(&self) -> Option<&[u8]> {
         let Node::Leaf(Leaf::Block(block)) = self.root.as_ref()? else { return None };
         Some(block.bytes())
     }
@@ -125,7 +125,7 @@ impl Tree {
 
     /// Returns the item at `rank`, which must be in bounds.
     #[inline]
-    pub(crate) fn at(&self, rank: usize) -> Item<'_> {
+    pub(crate) fn item_at(&self, rank: usize) -> Item<'_> {
         let (leaf, ranks) = self.leaf_at(rank);
         leaf.item(rank - ranks.start)
     }
@@ -140,7 +140,8 @@ impl Tree {
         ItemIter { tree: self, ranks: rank..end, current }
     }
 
-    /// Returns the item count of the largest shared node that starts at `rank` here and `other_rank` in `other`, or 0.
+    /// Finds the largest subtree that both trees share (copy-on-write), starting at item `rank` in `self` and at item
+    /// `other_rank` in `other`. Returns its item count, or 0 if there is none.
     pub(crate) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
         let is_shared = |node: &Node| {
             other.path_to_rank(other_rank).any(|(other_node, offset, _)| {
@@ -154,7 +155,7 @@ impl Tree {
 
     /// Inserts an item. An existing item with the same key is passed to `replaced` and then overwritten.
     pub(crate) fn put(&mut self, item: Item<'_>, replaced: &mut dyn FnMut(Item<'_>)) {
-        self.put_prebuilt(&NewItem { item, leaf: None }, replaced);
+        self.put_prebuilt(&NewItem { item, prebuilt_leaf: None }, replaced);
     }
 
     /// Inserts an item like [`Self::put`], but can reuse an already allocated leaf node to avoid copying the item.
@@ -179,15 +180,15 @@ impl Tree {
 
     /// Removes the item at `rank`, which must exist, after passing it to `removed`.
     pub(crate) fn remove(&mut self, rank: usize, removed: &mut dyn FnMut(Item<'_>)) {
-        self.remove_target(RemoveTarget::Rank(rank), removed);
+        self.remove_item(RemoveTarget::Rank(rank), removed);
     }
 
     /// Removes the item with `key`, which must exist, after passing it to `removed`.
     pub(crate) fn remove_key(&mut self, key: Key<'_>, removed: &mut dyn FnMut(Item<'_>)) {
-        self.remove_target(RemoveTarget::Key(key), removed);
+        self.remove_item(RemoveTarget::Key(key), removed);
     }
 
-    fn remove_target(&mut self, target: RemoveTarget<'_>, removed: &mut dyn FnMut(Item<'_>)) {
+    fn remove_item(&mut self, target: RemoveTarget<'_>, removed: &mut dyn FnMut(Item<'_>)) {
         let root = self.root.as_mut().expect("the item exists");
         root.remove(target, self.len, removed);
         self.len -= 1;
@@ -260,7 +261,7 @@ impl Node {
                     match found {
                         Ok(at) if block.can_replace(at, item) => {
                             replaced(block.item(at));
-                            block.replace(at, item);
+                            block.replace_item(at, item);
                             return PutOutcome::Replaced;
                         }
                         Err(at) if block.try_insert(at, item) => return PutOutcome::Added,
@@ -339,9 +340,10 @@ fn put_into_full_leaf(
             *leaf = new.to_leaf();
             return (PutOutcome::Replaced, None);
         }
-        // Route keys between the two leaves to the new leaf. Otherwise each insert in that gap would create a leaf.
+        // The item gets a new leaf. Choose the separator so that later keys between the two leaves go to the new one.
+        // Otherwise each of them would create another leaf.
         Err(0) => {
-            let separator = Separator::below(leaf.item(0), item);
+            let separator = Separator::just_below_item(leaf.item(0), item);
             (PutOutcome::Added, separator, mem::replace(leaf, new.to_leaf()))
         }
         Err(at) if at == len => {
@@ -356,9 +358,10 @@ fn put_into_full_leaf(
             let separator = if upper_half.contains(&item.order) && item.order > before.order {
                 Separator::just_above(before, after)
             } else {
-                Separator::below(after, before)
+                Separator::just_below_item(after, before)
             };
-            let [left, right] = [0..at, at..len].map(|range| Block::from_items(block.items(range)));
+            let [left, right] =
+                [0..at, at..len].map(|range| SortedItemBlock::from_items(block.items(range)));
             *block = left;
             (PutOutcome::Retry, separator, Leaf::Block(right))
         }
@@ -368,7 +371,7 @@ fn put_into_full_leaf(
 
 impl NewItem<'_> {
     fn to_leaf(&self) -> Leaf {
-        self.leaf.cloned().unwrap_or_else(|| Leaf::from_item(self.item))
+        self.prebuilt_leaf.cloned().unwrap_or_else(|| Leaf::from_item(self.item))
     }
 }
 

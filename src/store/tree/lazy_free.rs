@@ -16,10 +16,10 @@ type GarbageList = RefCell<Vec<Garbage>>;
 
 enum Garbage {
     Node(Node),
-    /// An allocation that is freed all at once, which takes as long as freeing `cost_in_nodes` tree nodes.
-    Opaque {
+    /// An allocation that is freed all at once, which takes as long as freeing `free_cost_in_tree_nodes` tree nodes.
+    IndivisibleAllocation {
         _allocation: Rc<dyn Any>,
-        cost_in_nodes: usize,
+        free_cost_in_tree_nodes: usize,
     },
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct LazyFreeQueue(Rc<GarbageList>);
 pub(crate) struct LazyFreeHandle(Weak<GarbageList>);
 
 impl LazyFreeQueue {
-    pub(crate) fn lazy_free(&self) -> LazyFreeHandle {
+    pub(crate) fn lazy_free_handle(&self) -> LazyFreeHandle {
         LazyFreeHandle(Rc::downgrade(&self.0))
     }
 
@@ -40,7 +40,7 @@ impl LazyFreeQueue {
         self.0.borrow().len()
     }
 
-    /// Returns whether nodes are queued, or a handle exists that could queue more.
+    /// Returns whether tree nodes wait to be freed, or any handle still exists through which more could be queued.
     pub(crate) fn is_in_use(&self) -> bool {
         self.len() > 0 || Rc::weak_count(&self.0) > 0
     }
@@ -53,7 +53,9 @@ impl LazyFreeQueue {
             && let Some(waste) = nodes.pop()
         {
             match waste {
-                Garbage::Opaque { cost_in_nodes, .. } => left = left.saturating_sub(cost_in_nodes),
+                Garbage::IndivisibleAllocation { free_cost_in_tree_nodes, .. } => {
+                    left = left.saturating_sub(free_cost_in_tree_nodes);
+                }
                 Garbage::Node(node) => {
                     left -= 1;
                     if let Node::Branch(branch) = node
@@ -79,10 +81,13 @@ impl LazyFreeHandle {
         }
     }
 
-    /// Queues an allocation that takes as long to free as `cost_in_nodes` nodes.
-    pub(crate) fn discard_opaque(&self, allocation: Rc<dyn Any>, cost_in_nodes: usize) {
+    /// Queues an allocation that takes as long to free as `cost_in_nodes` tree nodes.
+    pub(crate) fn discard_allocation(&self, allocation: Rc<dyn Any>, cost_in_nodes: usize) {
         if let Some(nodes) = self.0.upgrade() {
-            nodes.borrow_mut().push(Garbage::Opaque { _allocation: allocation, cost_in_nodes });
+            nodes.borrow_mut().push(Garbage::IndivisibleAllocation {
+                _allocation: allocation,
+                free_cost_in_tree_nodes: cost_in_nodes,
+            });
         }
     }
 }

@@ -4,13 +4,13 @@ use std::cmp::Ordering;
 use std::iter;
 use std::rc::Rc;
 
-use super::block::{Block, ITEM_BYTES_MAX};
+use super::block::{ITEM_BYTES_MAX, SortedItemBlock};
 use super::item::{Item, Key};
 
 /// A reference-counted leaf node, which is cheap to clone.
 #[derive(Clone)]
 pub(crate) enum Leaf {
-    Block(Block),
+    Block(SortedItemBlock),
     /// One item that is too large for a block. It is immutable, so changes to its neighbours never copy it.
     Oversized(Rc<OversizedItem>),
 }
@@ -33,7 +33,7 @@ impl Leaf {
         if item.is_oversized() {
             Self::from_bytes(item.order, item.name.len(), item.concat_name_value())
         } else {
-            Self::Block(Block::from_items(iter::once(item)))
+            Self::Block(SortedItemBlock::from_items(iter::once(item)))
         }
     }
 

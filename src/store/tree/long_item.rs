@@ -16,7 +16,7 @@ use crate::encoding::{Reader, content_hash};
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The most buffered chunks that are copied into the item's storage when a new chunk arrives.
-const COPIED_CHUNKS_MAX: usize = 16;
+const CHUNKS_COPIED_AT_ONCE_MAX: usize = 16;
 
 /// The header that each chunk of an item above 1 MiB carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(crate) struct PartialItem {
     /// The bytes of the first `copied_chunks` chunks, with capacity for the whole item.
     buffer: Rc<Vec<u8>>,
     copied_chunks: usize,
-    /// Later chunks, which arrived while a clone shared `buffer`, so that appending would have copied it.
+    /// The chunks not yet appended to `buffer`, because a clone shared it and appending would have copied all of it.
     pending_chunks: VecDeque<Rc<[u8]>>,
     hash: u64,
 }
@@ -68,14 +68,14 @@ impl<'a> Item<'a> {
     }
 
     #[cold]
-    pub(crate) fn chunked_hash(self) -> u64 {
+    pub(crate) fn sum_of_chunk_hashes(self) -> u64 {
         let chunks = (0..).map_while(|number| self.chunk(true, number));
         chunks.map(Chunk::hash).fold(0, u64::wrapping_add)
     }
 }
 
 impl ItemHeader {
-    fn chunks(self) -> usize {
+    fn chunk_count(self) -> usize {
         self.name_value_lens.iter().map(|size| size.div_ceil(CHUNK_BYTES)).sum()
     }
 
@@ -104,8 +104,8 @@ impl<'a> Chunk<'a> {
         let (header, number) =
             (ItemHeader { is_put, sort_key, name_value_lens: [next()?, next()?] }, next()?);
         let longest = header.name_value_lens[0].max(header.name_value_lens[1]);
-        if longest <= VALUE_MAX || longest > LONG_VALUE_MAX + trailing || number >= header.chunks()
-        {
+        let is_valid_length = longest > VALUE_MAX && longest <= LONG_VALUE_MAX + trailing;
+        if !is_valid_length || number >= header.chunk_count() {
             return None;
         }
         Some(Self { header, number, bytes: reader.take(header.chunk_len(number)).ok()? })
@@ -129,7 +129,7 @@ impl<'a> Chunk<'a> {
 }
 
 impl PartialItem {
-    /// Adds `chunk` to `partial`. An out-of-order chunk discards the item, which the content hash later detects.
+    /// Adds `chunk` to a partly received item. A chunk out of order drops the item, so the later hash check fails.
     pub(crate) fn add_chunk(partial: Option<Self>, chunk: Chunk<'_>) -> Option<Self> {
         let Chunk { header, number, bytes } = chunk;
         let mut all = match number {
@@ -141,7 +141,7 @@ impl PartialItem {
         };
         all.pending_chunks.push_back(bytes.into());
         if let Some(buffer) = Rc::get_mut(&mut all.buffer) {
-            let count = all.pending_chunks.len().min(COPIED_CHUNKS_MAX);
+            let count = all.pending_chunks.len().min(CHUNKS_COPIED_AT_ONCE_MAX);
             all.pending_chunks.drain(..count).for_each(|chunk| buffer.extend_from_slice(&chunk));
             all.copied_chunks += count;
         }
@@ -154,7 +154,7 @@ impl PartialItem {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.len() == self.header.chunks()
+        self.len() == self.header.chunk_count()
     }
 
     /// Returns the item's header and its concatenated name and value.
@@ -195,7 +195,7 @@ impl PartialItem {
 /// Hashes an element name that is longer than 1 MiB.
 #[cold]
 pub(crate) fn hash_of_name(seed: u64, name: &[u8]) -> u64 {
-    Item { order: seed, name, value: &[] }.chunked_hash()
+    Item { order: seed, name, value: &[] }.sum_of_chunk_hashes()
 }
 
 #[cfg(test)]
@@ -219,7 +219,7 @@ mod tests {
             let all = all.filter(PartialItem::is_complete).expect("all have come");
             let (address, hash) = (all.buffer.as_ptr(), all.hash());
             let (_, assembled) = all.finish();
-            assert!(assembled == bytes && hash == item.chunked_hash());
+            assert!(assembled == bytes && hash == item.sum_of_chunk_hashes());
             let is_in_place = assembled.as_ptr() == address;
             assert_eq!(is_in_place, snapshot.is_none(), "held until {held_until}");
         }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::block::Block;
+use super::block::SortedItemBlock;
 use super::branch::Node;
 use super::btree::Tree;
 use super::leaf::Leaf;
@@ -31,7 +31,7 @@ impl Node {
             Self::Leaf(Leaf::Block(block)) => {
                 let staying =
                     block.items(0..ranks.start).chain(block.items(ranks.end..block.len()));
-                *block = Block::from_items(staying);
+                *block = SortedItemBlock::from_items(staying);
             }
             Self::Leaf(Leaf::Oversized(_)) => unreachable!("its only item stays"),
             Self::Branch(branch) => {

@@ -13,7 +13,7 @@ pub(crate) enum ShortBytes<const N: usize, P> {
 
 impl<const N: usize, P: From<Vec<u8>>> ShortBytes<N, P> {
     #[inline]
-    pub(crate) fn from_name(item: Item<'_>) -> Self {
+    pub(crate) fn from_item_name(item: Item<'_>) -> Self {
         Self::from_item(Item { value: &[], ..item })
     }
 

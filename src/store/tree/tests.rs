@@ -77,7 +77,7 @@ fn put_in_both(tree: &mut Tree, model: &mut Model, (order, name): (u64, Vec<u8>)
 }
 
 fn remove_from_both(tree: &mut Tree, model: &mut Model, rank: usize, by_key: bool) {
-    let key = (tree.at(rank).order, tree.at(rank).name.to_vec());
+    let key = (tree.item_at(rank).order, tree.item_at(rank).name.to_vec());
     let mut old = None;
     if by_key {
         tree.remove_key((key.0, &key.1), &mut |it| old = Some(it.value.to_vec()));
@@ -219,7 +219,7 @@ fn a_full_block_with_full_width_sort_keys_splits_anywhere() {
     for (len, step) in [(120, 2), (150, 1), (220, 1), (250, 1)] {
         for size in (0..16).filter(|size| len * (size + 5) < 2_100) {
             let (mut tree, mut model) = (Tree::default(), Model::new());
-            // Start at sort key 0, so that the encoding's base cannot be lower and the deltas use a byte's full range.
+            // Sort keys are stored as offsets from a base. Starting at 0 pins the base, so offsets span a whole byte.
             let orders = [0, 1].into_iter().chain((2..len as u64).map(|it| it * step));
             for order in orders {
                 put_in_both(&mut tree, &mut model, (order, vec![]), vec![1; size]);

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use sunstar_test_authority::{VERDICTS, chain};
 
-use super::forms::{LOCAL, assert_refused, handshake, localhost};
+use super::forms::{LOOPBACK, assert_refused, handshake, localhost};
 use super::*;
 use crate::authorities::{Authorities, TrustedCert};
 use crate::client::server_name;
@@ -26,7 +26,7 @@ fn load_certificates(names: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(chain(names).as_bytes()).map(Result::unwrap).collect()
 }
 
-fn trust(listed: &str, mode: VerifyMode) -> Arc<Verifier> {
+fn verifier_trusting(listed: &str, mode: VerifyMode) -> Arc<Verifier> {
     let listed = load_certificates(listed).into_iter().map(|it| TrustedCert::new(it).unwrap());
     Verifier::new(Authorities::new(listed.collect()).into(), mode)
 }
@@ -36,11 +36,11 @@ fn verify(trust: &Verifier, sent: &str, seconds: u64) -> [Result<(), Error>; 2] 
     let (sent, now) =
         (load_certificates(sent), UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
     let server =
-        trust.verify_server_cert(&sent[0], &sent[1..], &server_name(LOCAL).unwrap(), &[], now);
+        trust.verify_server_cert(&sent[0], &sent[1..], &server_name(LOOPBACK).unwrap(), &[], now);
     [server.map(drop), trust.verify_client_cert(&sent[0], &sent[1..], now).map(drop)]
 }
 
-fn load_node(own: &str, ca: &str, client_ca: Option<&str>) -> Result<NodeTls, TlsError> {
+fn load_node_tls(own: &str, ca: &str, client_ca: Option<&str>) -> Result<NodeTls, TlsError> {
     let directory = tempfile::tempdir().unwrap();
     let write = |name, names: &str| {
         let file = directory.path().join(name);
@@ -64,7 +64,7 @@ fn chains_are_judged_as_openssl_judges_them() {
             panic!("{line}")
         };
         // Ignore a host name mismatch, which is checked last, because OpenSSL's results were recorded without a host.
-        let results = verify(&trust(listed, Standard), sent, VERIFY_TIME);
+        let results = verify(&verifier_trusting(listed, Standard), sent, VERIFY_TIME);
         let accepted = results.map(|it| match it {
             Err(Error::InvalidCertificate(NotValidForNameContext { .. })) => true,
             verified => verified.is_ok(),
@@ -80,7 +80,7 @@ fn chains_are_judged_as_openssl_judges_them() {
 fn an_authority_expires_after_it_was_loaded() {
     for mode in [Standard, Pinned, SystemRoots, PeerNode, LenientNode] {
         for listed in ["root-brief", "root-brief middle", "middle-brief"] {
-            let trust = trust(listed, mode);
+            let trust = verifier_trusting(listed, mode);
             assert_eq!(verify(&trust, "leaf middle", EARLY_EXPIRY), [Ok(()), Ok(())]);
             for late in verify(&trust, "leaf middle", EARLY_EXPIRY + 1) {
                 let late = late.map_err(|it| error::handshake_error(&it));
@@ -92,7 +92,7 @@ fn an_authority_expires_after_it_was_loaded() {
 
 #[test]
 fn node_expiry_is_that_of_its_longest_lived_chain() {
-    let until = |ca| load_node("leaf", ca, None).unwrap().expires_at;
+    let until = |ca| load_node_tls("leaf", ca, None).unwrap().expires_at;
     assert_eq!(["root-brief middle", "root middle-brief"].map(until), [EARLY_EXPIRY; 2]);
     for renewed in ["root-brief root middle", "root middle-brief middle"] {
         assert!(until(renewed) == until("root middle") && until(renewed) > EARLY_EXPIRY);
@@ -101,7 +101,7 @@ fn node_expiry_is_that_of_its_longest_lived_chain() {
 
 #[test]
 fn load_error_names_the_invalid_authority() {
-    let other = load_node("leaf", "root middle", None).unwrap();
+    let other = load_node_tls("leaf", "root middle", None).unwrap();
     for (ca, cause) in [
         ("root-expired middle", "\"root\" expired at 2020-01-31"),
         ("root middle-future", "\"middle\" is not valid before 2098"),
@@ -112,12 +112,12 @@ fn load_error_names_the_invalid_authority() {
         ("root middle-sha1", "SHA-1"),
         ("rsa-1024 middle-by-rsa-1024", "weak key"),
     ] {
-        assert_refused(load_node("leaf", ca, None), &[cause]);
+        assert_refused(load_node_tls("leaf", ca, None), &[cause]);
         // With a valid certificate of its own, the node starts, but reports the bad CA and rejects what that CA signed.
-        let node = load_node("self", &format!("self {ca}"), None).unwrap();
+        let node = load_node_tls("self", &format!("self {ca}"), None).unwrap();
         let CertDiagnostics { warnings, notes } = node.diagnostics();
         assert!(warnings.iter().chain(notes).any(|it| it.cause.contains(cause)), "{ca}");
-        assert_refused(handshake(&node.connector, LOCAL, other.accept_node()), &[cause]);
+        assert_refused(handshake(&node.connector, LOOPBACK, other.accept_node()), &[cause]);
     }
 }
 
@@ -128,11 +128,11 @@ fn nodes_with_server_only_certificates_accept_each_other() {
         ("leaf", "root-servers root-expired middle"),
         ("leaf-netscape-server", "root middle"),
     ] {
-        let both = load_node(own, ca, None).unwrap();
+        let both = load_node_tls(own, ca, None).unwrap();
         assert!(both.nonstandard_cert);
         assert!(both.diagnostics().notes[0].cause.contains("lenient_peers"));
-        handshake(&both.connector, LOCAL, both.accept_node()).unwrap();
-        assert_refused(load_node(own, ca, Some("self")), &["tls.peer_cert_file"]);
+        handshake(&both.connector, LOOPBACK, both.accept_node()).unwrap();
+        assert_refused(load_node_tls(own, ca, Some("self")), &["tls.peer_cert_file"]);
     }
 }
 
@@ -147,7 +147,7 @@ fn warns_only_about_cas_that_reject_every_client() {
         ("root stranger-expired", 1),
         ("root-expired middle", 2),
     ] {
-        let node = load_node("self", "self", Some(client_ca)).unwrap();
+        let node = load_node_tls("self", "self", Some(client_ca)).unwrap();
         let warnings = &node.diagnostics().warnings;
         assert_eq!(warnings.len(), count, "{client_ca}: {warnings:?}");
         assert!(warnings.iter().all(|it| it.path.ends_with("clients.crt")));
@@ -156,11 +156,12 @@ fn warns_only_about_cas_that_reject_every_client() {
 
 #[test]
 fn no_host_is_accepted_beyond_the_constraints_of_a_root() {
-    for (listed, sent) in
-        [("root-hosts middle", "middle"), ("root-other-addresses middle", "leaf-cn-address")]
-    {
-        assert!(verify(&trust("root middle", Standard), sent, VERIFY_TIME)[0].is_ok());
-        assert!(verify(&trust(listed, Standard), sent, VERIFY_TIME)[0].is_err(), "{sent}");
+    let cases =
+        [("root-hosts middle", "middle"), ("root-other-addresses middle", "leaf-cn-address")];
+    for (listed, sent) in cases {
+        assert!(verify(&verifier_trusting("root middle", Standard), sent, VERIFY_TIME)[0].is_ok());
+        let constrained = verifier_trusting(listed, Standard);
+        assert!(verify(&constrained, sent, VERIFY_TIME)[0].is_err(), "{sent}");
     }
 }
 

@@ -9,7 +9,7 @@ use super::*;
 use crate::client::server_name;
 use crate::verifier::{Verifier, VerifyMode};
 
-pub(super) const LOCAL: &str = "127.0.0.1:1";
+pub(super) const LOOPBACK: &str = "127.0.0.1:1";
 
 fn fixture_files(name: &str) -> NodeFiles {
     let (file, ca) = form(name);
@@ -17,11 +17,11 @@ fn fixture_files(name: &str) -> NodeFiles {
 }
 
 pub(super) fn localhost() -> CertRequirements {
-    let (node_addresses, client_addresses) = (vec![LOCAL.to_owned()], vec![LOCAL.to_owned()]);
+    let (node_addresses, client_addresses) = (vec![LOOPBACK.to_owned()], vec![LOOPBACK.to_owned()]);
     CertRequirements { node_addresses, client_addresses, ..CertRequirements::default() }
 }
 
-fn single_node() -> CertRequirements {
+fn single_node_requirements() -> CertRequirements {
     CertRequirements { is_single_node: true, ..localhost() }
 }
 
@@ -50,7 +50,7 @@ fn connect_client(trusted: &str, address: &str, node: &NodeTls) -> Result<Tunnel
 }
 
 fn connect_peer(from: &NodeTls, to: &NodeTls) -> Result<Tunnel, String> {
-    handshake(&from.connector, LOCAL, to.accept_node())
+    handshake(&from.connector, LOOPBACK, to.accept_node())
 }
 
 #[track_caller]
@@ -64,22 +64,22 @@ fn every_certificate_form_works_for_clients_and_nodes() {
     for name in SERVED_FORMS {
         let node = load_fixture(name).expect(name);
         assert!(node.warning.is_none() && node.expires_at / 31_556_952 == 2099 - 1970, "{name}");
-        connect_client(name, LOCAL, &node).expect(name);
-        handshake(&node.connector, LOCAL, node.accept_client()).expect(name);
+        connect_client(name, LOOPBACK, &node).expect(name);
+        handshake(&node.connector, LOOPBACK, node.accept_client()).expect(name);
         let tunnel = connect_peer(&node, &node).expect(name);
-        assert!(tunnel.check_name(LOCAL).is_ok() && tunnel.check_name("127.0.0.2:1").is_err());
+        assert!(tunnel.check_name(LOOPBACK).is_ok() && tunnel.check_name("127.0.0.2:1").is_err());
         for caller in [&client_trusting(name, None), &node.connector] {
             let result = handshake(caller, "127.0.0.2:1", node.accept_client());
             assert_refused(result, &["=IP:127.0.0.2"]);
         }
-        assert_refused(connect_client("self-signed-nameless", LOCAL, &node), &["no authority"]);
+        assert_refused(connect_client("self-signed-nameless", LOOPBACK, &node), &["no authority"]);
     }
 }
 
 #[test]
 fn every_certificate_form_works_with_tls_12_and_p521() {
     for name in SERVED_FORMS {
-        let mut provider = (*provider()).clone();
+        let mut provider = (*crypto_provider()).clone();
         provider.kx_groups.rotate_right(usize::from(name.starts_with("p521")));
         let (file, ca) = form(name);
         let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), VerifyMode::Standard);
@@ -91,7 +91,7 @@ fn every_certificate_form_works_with_tls_12_and_p521() {
             .with_custom_certificate_verifier(trust)
             .with_client_cert_resolver(Arc::new(own));
         let mut server = load_fixture(name).unwrap().accept_node();
-        let mut client = ClientTls::from(config).connect(LOCAL).unwrap();
+        let mut client = ClientTls::from(config).connect(LOOPBACK).unwrap();
         for content in [&b""[..], b"", b"x"] {
             assert_eq!(send(&mut client, &mut server, content).expect(name), content);
             assert_eq!(send(&mut server, &mut client, content).expect(name), content);
@@ -145,20 +145,20 @@ fn accepted_roles(ca: &Path, name: &str) -> [bool; 2] {
         (form(name).0, Verifier::new(pem::load_ca_file(ca).unwrap(), VerifyMode::Standard));
     let (chain, now) = (&pem::load_certified_key(&file, &file).unwrap().cert, UnixTime::now());
     let server =
-        trust.verify_server_cert(&chain[0], &chain[1..], &server_name(LOCAL).unwrap(), &[], now);
+        trust.verify_server_cert(&chain[0], &chain[1..], &server_name(LOOPBACK).unwrap(), &[], now);
     [server.is_ok(), trust.verify_client_cert(&chain[0], &chain[1..], now).is_ok()]
 }
 
 #[test]
 fn missing_host_name_is_only_a_warning_on_a_single_node() {
     for name in ["common-name-overruled", "common-name-wildcard"] {
-        let warning =
-            NodeTls::load(&fixture_files(name), &single_node()).expect(name).warning.expect(name);
+        let node = NodeTls::load(&fixture_files(name), &single_node_requirements()).expect(name);
+        let warning = node.warning.expect(name);
         assert!(warning.cause.contains("subjectAltName=IP:127.0.0.1"), "{warning}");
     }
     let own = form("common-name-overruled").0;
     let for_nodes = NodeFiles { peer_identity: Some((own.clone(), own)), ..fixture_files("usual") };
-    assert_refused(NodeTls::load(&for_nodes, &single_node()), &["not valid for"]);
+    assert_refused(NodeTls::load(&for_nodes, &single_node_requirements()), &["not valid for"]);
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn no_byte_of_a_rewritten_certificate_can_be_changed() {
     for name in ["version-1", "common-name", "marked-as-authority"] {
         let (file, ca) = form(name);
         let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), VerifyMode::Standard);
-        let host = server_name(LOCAL).unwrap();
+        let host = server_name(LOOPBACK).unwrap();
         let verify = |der: Vec<u8>| {
             trust.verify_server_cert(&der.into(), &[], &host, &[], UnixTime::now()).is_ok()
         };
@@ -193,7 +193,7 @@ fn p521_and_sha512_verifiers_reject_a_bad_signature() {
         let (file, ca) = form(name);
         let trust = Verifier::new(pem::load_ca_file(&ca).unwrap(), VerifyMode::Standard);
         let chain = &pem::load_certified_key(&file, &file).unwrap().cert;
-        let (mut changed, host) = (chain[0].to_vec(), server_name(LOCAL).unwrap());
+        let (mut changed, host) = (chain[0].to_vec(), server_name(LOOPBACK).unwrap());
         *changed.last_mut().unwrap() ^= 1;
         let verified =
             trust.verify_server_cert(&changed.into(), &chain[1..], &host, &[], UnixTime::now());
@@ -228,7 +228,7 @@ fn nonstandard_peers_are_accepted_only_if_lenient() {
     let nameless = load_fixture("common-name").unwrap();
     assert_refused(connect_peer(&strict, &nameless), &["subjectAltName"]);
     let foreign = client_trusting("usual", Some("self-signed"));
-    assert_refused(handshake(&foreign, LOCAL, lenient.accept_node()), &["no authority"]);
+    assert_refused(handshake(&foreign, LOOPBACK, lenient.accept_node()), &["no authority"]);
 }
 
 #[test]
@@ -236,8 +236,9 @@ fn client_certificates_are_accepted_unless_server_only() {
     let client_ca = Some(form("beyond-constraints").1);
     let files = NodeFiles { client_ca, ..fixture_files("servers-only") };
     assert_refused(NodeTls::load(&files, &localhost()), &["tls.peer_cert_file", "openssl"]);
-    let node = NodeTls::load(&files, &single_node()).unwrap();
-    let show = |name| handshake(&client_trusting("usual", Some(name)), LOCAL, node.accept_client());
+    let node = NodeTls::load(&files, &single_node_requirements()).unwrap();
+    let show =
+        |name| handshake(&client_trusting("usual", Some(name)), LOOPBACK, node.accept_client());
     for name in ["version-1", "clients-only", "marked-as-authority", "within-constraints"] {
         show(name).expect(name);
     }
@@ -260,12 +261,12 @@ fn clients_and_nodes_are_shown_different_certificates() {
     };
     let node = NodeTls::load(&with_public(form("servers-only").0), &localhost()).unwrap();
     assert!(!node.nonstandard_cert && node.expires_at == 4_039_372_800);
-    connect_client("servers-only", LOCAL, &node).unwrap();
-    handshake(&node.connector, LOCAL, node.accept_client()).unwrap();
+    connect_client("servers-only", LOOPBACK, &node).unwrap();
+    handshake(&node.connector, LOOPBACK, node.accept_client()).unwrap();
     connect_peer(&node, &node).unwrap();
     let public = form("servers-only").0;
     let impostor = ClientTls::from_files(&ca.file, Some((&public, &public))).unwrap();
-    assert_refused(handshake(&impostor, LOCAL, node.accept_node()), &["no authority"]);
+    assert_refused(handshake(&impostor, LOOPBACK, node.accept_node()), &["no authority"]);
 
     let other_host = with_public(ca.issue("elsewhere", &["redis.example"]));
     assert!(NodeTls::load(&other_host, &localhost()).unwrap().warning.is_some());
@@ -275,9 +276,10 @@ fn clients_and_nodes_are_shown_different_certificates() {
 
 #[test]
 fn server_certificate_in_the_ca_file_is_pinned() {
-    let nameless = NodeTls::load(&fixture_files("self-signed-nameless"), &single_node()).unwrap();
+    let nameless =
+        NodeTls::load(&fixture_files("self-signed-nameless"), &single_node_requirements()).unwrap();
     assert!(nameless.warning.is_some());
-    connect_client("self-signed-nameless", LOCAL, &nameless).unwrap();
+    connect_client("self-signed-nameless", LOOPBACK, &nameless).unwrap();
 
     let node = load_fixture("usual").unwrap();
     let pinning = |file: PathBuf| ClientTls::pinning(&file, None).unwrap();

@@ -1,7 +1,7 @@
-//! Prepares a transaction once per group instead of once per slot, at one delegate slot each ([`Keepers`]).
+//! Sends a transaction's prepare once per group instead of once per slot. One slot represents each group ([`Keepers`]).
 //!
-//! This is optimistic. If a group rejects it, because a slot has moved or a step is too large, the transaction releases
-//! its locks and begins again slot by slot. So an attempt never has locks of both kinds.
+//! A group may reject this, because a slot has moved or the request is too large. The transaction then releases its
+//! locks and starts again with one prepare per slot. So an attempt never mixes per-group and per-slot locks.
 
 use std::collections::BTreeMap;
 
@@ -15,51 +15,54 @@ use crate::rehearsal::CommitPlan;
 use crate::step::Step;
 
 /// The most bytes of reads and writes that are sent as one prepare per group. Larger transactions prepare per slot.
-const PLAN_BYTES_MAX: usize = 1 << 20;
+const GROUP_PREPARE_BYTES_MAX: usize = 1 << 20;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Decides whether to send one prepare per group instead of one per slot. A woken blocked client needs one per
-    /// slot, because its keys are reserved per slot.
+    /// Decides whether two-phase commit sends one prepare per group or one per slot. A blocking command that was just
+    /// woken needs one per slot, because each slot has reserved its own keys for it.
     pub(super) fn begin_group_prepare(&mut self, slots: &[Slot], host: &impl Host<B>) {
-        let sends_whole_scripts = self.planning_method == Method::Delegated;
-        if sends_whole_scripts {
+        let sends_scripts_to_key_owners = self.planning_method == Method::Delegated;
+        if sends_scripts_to_key_owners {
             self.planning_method = Method::Drafted;
         }
-        self.group_prepare =
-            Some(GroupPrepare { slots: Vec::new(), delegate_slots: None, sends_whole_scripts });
-        if !host.prepares_groups() || self.params.is_woken || self.planning_method == Method::Tried
-        {
+        self.group_prepare = Some(GroupPrepare {
+            slots: Vec::new(),
+            delegate_slots: None,
+            sends_scripts_to_key_owners,
+        });
+        let needs_per_slot = self.params.was_blocked || self.planning_method == Method::Tried;
+        if !host.prepares_groups() || needs_per_slot {
             self.stop_group_prepare();
         }
-        self.set_used_slots(slots);
+        self.set_txn_key_slots(slots);
     }
 
-    /// Records the slots of the transaction's keys, for one prepare per group. The transaction must hold no locks.
-    pub(super) fn set_used_slots(&mut self, slots: &[Slot]) {
+    /// Records which slots the transaction uses, to send each group a single prepare request. No locks may be held.
+    pub(super) fn set_txn_key_slots(&mut self, slots: &[Slot]) {
         match &mut self.group_prepare {
-            Some(grouping) if slots.len() <= Keepers::SLOTS_MAX => grouping.slots = slots.to_vec(),
+            Some(it) if slots.len() <= Keepers::SLOTS_PER_TXN_MAX => it.slots = slots.to_vec(),
             _ => self.stop_group_prepare(),
         }
     }
 
     /// Switches from one prepare per group to one per slot. No lock taken by a per-group prepare may remain.
     pub(super) fn stop_group_prepare(&mut self) {
-        if self.group_prepare.take().is_some_and(|it| it.sends_whole_scripts) {
+        if self.group_prepare.take().is_some_and(|it| it.sends_scripts_to_key_owners) {
             self.planning_method = Method::Rehearsed;
         }
     }
 
-    /// Ends this attempt, so that the next one prepares slot by slot.
-    pub(super) fn fall_back_to_slots(&mut self) {
+    /// Aborts this commit attempt, so that the retry sends one prepare request per slot instead of one per group.
+    pub(super) fn retry_with_slot_prepare(&mut self) {
         self.stop_group_prepare();
         self.phase = Phase::Failing(None, self.transaction.home);
     }
 
     /// Switches from one prepare per group to one per slot. Returns false if held locks force the attempt to restart.
-    pub(super) fn continue_per_slot(&mut self) -> bool {
+    pub(super) fn try_stop_group_prepare(&mut self) -> bool {
         let has_grouped_locks = self.group_prepare.is_some() && !self.participants.is_empty();
         if has_grouped_locks {
-            self.fall_back_to_slots();
+            self.retry_with_slot_prepare();
         }
         self.stop_group_prepare();
         !has_grouped_locks
@@ -68,28 +71,27 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// Chooses, once per attempt, the slot in each group that receives the group's prepare and commit.
     pub(super) fn choose_delegates(&mut self, host: &impl Host<B>) {
         let primary = self.transaction.home;
-        if let Some(GroupPrepare { slots, delegate_slots: delegates @ None, .. }) =
-            &mut self.group_prepare
-        {
+        let state = &mut self.group_prepare;
+        if let Some(GroupPrepare { slots, delegate_slots: delegates @ None, .. }) = state {
             let delegates = delegates.insert(Keepers::new(primary, host.group_of(primary)));
-            // A transaction run at the gateway may not use all its declared keys, so add no slots yet. Each group
-            // should be represented by a slot that is used.
+            // If the gateway runs the transaction itself, add slots only as it uses them. It may skip declared keys,
+            // and the slot that receives a group's prepare should be one that is used.
             for &slot in slots.iter().filter(|_| self.planning_method != Method::Rehearsed) {
                 delegates.add(slot, host.group_of(slot));
             }
         }
     }
 
-    pub(super) fn group_delegates(&self) -> Option<&Keepers> {
+    pub(super) fn delegate_slots(&self) -> Option<&Keepers> {
         self.group_prepare.as_ref()?.delegate_slots.as_ref()
     }
 
     /// Returns whether other groups run whole scripts, so that each prepare request must carry the scripts' source.
-    pub(super) fn sends_whole_scripts(&self) -> bool {
-        self.group_prepare.as_ref().is_some_and(|it| it.sends_whole_scripts)
+    pub(super) fn sends_scripts_to_key_owners(&self) -> bool {
+        self.group_prepare.as_ref().is_some_and(|it| it.sends_scripts_to_key_owners)
     }
 
-    /// Encodes the header of a request that locks keys, either for one slot or for all slots used in its group.
+    /// Encodes the header of a request that locks the transaction's keys, either in one slot or in a whole group.
     pub(super) fn step_prefix(&self, step: Step) -> Vec<u8> {
         if self.group_prepare.is_some() {
             step.grouped(&self.transaction, &self.params)
@@ -99,20 +101,18 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Merges the per-slot requests in `plan` into one per group. Returns false if the attempt was aborted instead.
-    pub(super) fn merge_plan_by_group(
+    pub(super) fn merge_requests_by_group(
         &mut self,
         plan: &mut CommitPlan,
         host: &impl Host<B>,
     ) -> bool {
         let bytes: usize = plan.payloads.iter().map(|(_, body)| body.len()).sum();
-        if plan.payloads.len() > Keepers::SLOTS_MAX || bytes > PLAN_BYTES_MAX {
-            return self.continue_per_slot();
+        if plan.payloads.len() > Keepers::SLOTS_PER_TXN_MAX || bytes > GROUP_PREPARE_BYTES_MAX {
+            return self.try_stop_group_prepare();
         }
         self.choose_delegates(host);
-        let Some(GroupPrepare { delegate_slots: Some(delegates), .. }) = &mut self.group_prepare
-        else {
-            return true;
-        };
+        let Some(state) = &mut self.group_prepare else { return true };
+        let Some(delegates) = &mut state.delegate_slots else { return true };
         let mut joined = BTreeMap::<_, Vec<u8>>::new();
         for (slot, body) in &plan.payloads {
             let payload = joined.entry(delegates.add(*slot, host.group_of(*slot))).or_default();
@@ -120,7 +120,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             push_argument(payload, body);
         }
         plan.payloads = joined.into_iter().collect();
-        // The commit record lists the slot that commits for each group, and also each written slot, to inform operators.
+        // The commit record needs the slot that acts for each group. Add the written slots too, for operators to see.
         let pairs =
             plan.writers.iter().filter_map(|&slot| Some([slot, delegates.delegate_of(slot)?]));
         plan.writers = pairs.filter(|it| it[1] != delegates.primary()).flatten().collect();

@@ -6,7 +6,7 @@ use std::ops::Deref;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 
 use crate::keepers::Keepers;
-use crate::rehearsal::{Cue, SlotPayloads};
+use crate::rehearsal::{Cue, MessagesBySlot};
 use crate::slot_ranges::SlotRanges;
 use crate::transaction::Transaction;
 
@@ -21,7 +21,8 @@ pub trait Host<B: Buffer> {
     /// Returns a globally unique ID for a transaction attempt.
     fn nonce(&mut self) -> u64;
 
-    /// Chooses the primary slot from `slots`. After a conflict, these are the contested slot and the previous primary.
+    /// Chooses which of `slots` decides the commit (the primary slot). After a lock conflict, the choice is between the
+    /// slot with the conflict and the previous primary.
     fn choose_home(&self, slots: &[Slot]) -> Slot;
 
     /// A random pause of up to `longest`, so that transactions which have collided do not collide again.
@@ -40,44 +41,49 @@ pub trait Host<B: Buffer> {
         self.send(pause, slot, call);
     }
 
-    /// Runs `call` without any data to find out what each slot must prepare, starting with the slot that it uses first.
-    /// With one prepare per group, omits the primary slot's group. Returns `None` if this cannot be determined.
-    fn draft(&mut self, _call: &B, _: Option<&Keepers>) -> Option<SlotPayloads> {
+    /// Dry-runs `call` on an empty keyspace, and returns the requests that each slot must prepare, the first-used slot
+    /// first; `None` if a dry run cannot tell. If whole groups prepare at once, the group that decides the commit is
+    /// left out.
+    fn draft(&mut self, _call: &B, _: Option<&Keepers>) -> Option<MessagesBySlot> {
         None
     }
 
-    /// Returns whether groups accept [per-group](crate::GROUPED) steps and [`Self::group_of`] reports real groups.
+    /// Returns whether [one request](crate::GROUPED) can prepare all of a group's slots. The groups must support that,
+    /// and [`Self::group_of`] must know which group owns each slot.
     fn prepares_groups(&self) -> bool {
         false
     }
 
-    /// Starts a trial run of `call` on copies of its keys, replacing any earlier run. Any given ranges are already locked.
+    /// Starts running `call` locally on copies of its keys, replacing any earlier run. Given slot ranges are already
+    /// locked.
     fn begin_rehearsal(&mut self, _call: &B, _: &Transaction, _: Option<&SlotRanges>) {}
 
-    /// Resumes the host's run of the transaction on key copies, with the read results that it requested. After `Pause`
-    /// the coordinator sends an empty call, which the host must complete, with any outcome, once the pause is over.
-    fn rehearse(&mut self, _receipts: SlotPayloads, _has_locks: bool) -> Cue {
+    /// Continues the trial run, in which the gateway executes the transaction on copies of its keys, passing in the
+    /// results of the reads that it asked for. If this returns `Pause`, the coordinator sends an empty request as a
+    /// timer: the host must complete it, with any outcome, when the pause is over.
+    fn rehearse(&mut self, _receipts: MessagesBySlot, _has_locks: bool) -> Cue {
         unreachable!("this host has asked for no rehearsal")
     }
 
-    /// Returns whether the last trial run exceeded a limit.
+    /// Returns whether the gateway's last run of the transaction, on copies of its keys, exceeded a resource limit.
     fn has_rehearsal_failed(&self) -> bool {
         false
     }
 
-    /// Returns the size of prepare results above which the host should instead run the transaction itself, on copies of
-    /// its keys. `None` if the host cannot do that.
+    /// Returns the size limit for the slots' replies to prepare requests. Above it, the gateway runs the transaction
+    /// itself on copies of the keys. `None` if the implementor cannot run transactions that way.
     fn receipts_max(&self) -> Option<usize> {
         None
     }
 
-    /// Ends the host's run of the transaction, if any. Returns, once, the requests that free its temporary key copies.
-    fn end_rehearsal(&mut self, _has_committed: bool) -> SlotPayloads {
+    /// Stops running the transaction on temporary copies of its keys. Returns the requests that make the groups free
+    /// those copies; a second call returns none.
+    fn end_rehearsal(&mut self, _has_committed: bool) -> MessagesBySlot {
         Vec::new()
     }
 
-    /// Returns whether the transaction is large and its conflicts are incidental, so that it may retry at once. For a
-    /// hot key, retrying would only hold its other locks longer.
+    /// Returns whether the transaction hits locks only because it has many keys, so that an immediate retry may work.
+    /// If the cause is a hot key, retrying would only hold the transaction's other locks longer.
     fn meets_locks_by_chance(&self) -> bool {
         false
     }
@@ -111,24 +117,25 @@ pub trait Host<B: Buffer> {
     fn note(&mut self, _: Event) {}
 }
 
-/// How a coordinator finds out what the non-primary slots must prepare. Later variants handle more commands.
+/// How a transaction's coordinator works out which requests each slot must prepare for two-phase commit. Each variant
+/// supports more commands than the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Method {
-    /// The host works out what each slot must prepare, which saves a round trip to the primary slot. Only possible if
-    /// the requests depend on no reply.
+    /// The gateway or client computes each slot's prepare request itself, instead of asking the slot that decides the
+    /// commit, which saves a round trip. Only possible if no request depends on another's reply.
     #[default]
     Drafted,
-    /// The host derives the requests itself, and sends each script whole to the group that has its keys. Falls back to
-    /// `Rehearsed` if a script spans groups.
+    /// The gateway or client works out each slot's requests, and sends each script whole to the group that has its
+    /// keys. If a script spans groups, it runs on copies of its keys instead (`Rehearsed`).
     Delegated,
-    /// The primary slot tries to execute the call, and returns the requests that other slots must prepare first.
+    /// The slot that decides the transaction tries to run it, and returns the requests that other slots must prepare first.
     Tried,
-    /// The host runs the call on copies of its keys and produces the reply. The primary slot sees only the writes.
+    /// The gateway runs the transaction on copies of its keys and builds the reply. Only its writes are sent for commit.
     Rehearsed,
 }
 
 impl Method {
-    /// Returns whether this method may first run the transaction on copies of its keys, at the coordinator's host.
+    /// Returns whether the gateway may run the transaction on copies of its keys before committing it.
     pub const fn may_rehearse(self) -> bool {
         matches!(self, Self::Delegated | Self::Rehearsed)
     }
@@ -139,9 +146,9 @@ impl Method {
 pub struct Start {
     /// When the transaction began. In a conflict the older transaction wins.
     pub since: WallTime,
-    /// How the coordinator finds out which commands each slot must prepare.
+    /// How the coordinator works out each slot's part of the transaction before two-phase commit.
     pub method: Method,
-    /// Whether this runs a woken blocked client's command, on a key reserved for it. If so, `since` is when it blocked.
+    /// Whether this retries a blocking command after a key became ready for it. If so, `since` is when it first blocked.
     pub is_woken: bool,
     /// Whether the transaction combines the commands of several clients, wrapped in the internal `EACH` command.
     pub is_shared: bool,
@@ -183,7 +190,7 @@ pub enum Failure<E> {
     Held,
     /// The transaction exceeded the round limit, because it kept needing more slots.
     Endless,
-    /// The clients' calls that share this transaction have large replies, so each must be retried separately.
+    /// Several clients' commands were batched into this transaction, but have large replies. Retry each on its own.
     Unshared,
     /// The transaction took too long, and has had no effect.
     TimedOut,
@@ -198,7 +205,7 @@ pub enum Event {
     Aborted,
     /// The transaction hit a conflicting lock in this slot.
     Met(Slot),
-    /// A reading of a group's clock (Unix time), taken at some point between the given local time and now.
+    /// A group has reported its Unix time (first field), which it read between the given local time and now.
     Dated(u64, Time),
     /// The slot has reported its current fencing token, which a transaction needs in order to commit there.
     Fenced(Slot, u64),

@@ -34,7 +34,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Checks that, while a step that may commit is in flight, every slot with a prepare result is locked.
+    /// Checks that, during the commit request, the transaction still has its lock in every slot whose reply it uses.
     fn check_commit_invariants(&self) {
         let Self { transaction, in_flight, .. } = self;
         assert!(*in_flight == 1, "{transaction:?} commits beside other steps: {in_flight}");
@@ -48,11 +48,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn check_round_invariants(&self) {
         let Self { transaction, bytes_in_flight: window, .. } = self;
-        // Recovery needs the primary slot's fencing token to abort a transaction whose lock it finds.
+        // A transaction may lock keys only once it has a fencing token, because recovery could not abort it without one.
         let is_abortable = self.round_step == Step::Ask || transaction.fence != NO_FENCE;
         assert!(is_abortable, "{transaction:?} locks without a fence");
         let all: usize = self.requests.values().map(|it| it.len()).sum();
-        let unsent: usize = self.unsent_slots.iter().map(|slot| self.requests[slot].len()).sum();
+        let unsent: usize =
+            self.slots_left_to_prepare.iter().map(|slot| self.requests[slot].len()).sum();
         assert!(window + unsent == all, "{transaction:?} counts {window} of {all} bytes as sent");
     }
 }

@@ -1,31 +1,34 @@
-//! Keeps large replies out of the log. A prepare result goes to the host, to every replica of the primary slot, and
-//! back in the reply, all under locks. A trial run at the gateway instead reads each value once, before locking.
+//! Keeps a cross-group transaction's large replies out of the Raft log. Normally they pass through the coordinator and
+//! every replica of the slot that decides the commit, while keys are locked. Running the commands at the gateway first
+//! (a trial run) instead reads each value once, before locking.
 
+use super::LargeReplyStrategy::{ThroughLog, TrialRun};
 use super::host::{Buffer, Failure, Host, Method};
-use super::{Coordinator, Phase, ReplyMode};
+use super::{Coordinator, Phase};
 use crate::answer::REPLY_TOO_LARGE;
 
-/// Prepare results count as large only beyond this multiple of the command's own size, because a command with many keys
-/// also has many small results.
-const RESULT_TO_CALL_SIZE_RATIO: usize = 4;
+/// The replies of the prepare phase count as large only if they exceed the command's size by this factor. Otherwise a
+/// command with many keys would qualify just by its many small replies.
+const LARGE_RESULT_SIZE_FACTOR: usize = 4;
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Returns whether the host must keep the state of its own run of the transaction, for the reply or for cleanup.
+    /// Returns whether the gateway must keep its tentative run of the transaction, to build the reply or to clean up.
     pub fn needs_rehearsal(&self) -> bool {
         self.planning_method == Method::Rehearsed || matches!(self.phase, Phase::Failing(..))
     }
 
     /// Ends the transaction attempt after a group has rejected, with `answer`, a per-group request.
-    pub(super) fn on_reject(&mut self, answer: &[u8], host: &impl Host<B>) {
+    pub(super) fn on_group_request_rejected(&mut self, answer: &[u8], host: &impl Host<B>) {
         if answer != REPLY_TOO_LARGE || !self.switch_to_trial_run(host) {
-            self.fall_back_to_slots();
+            self.retry_with_slot_prepare();
         }
     }
 
-    /// Ends the attempt if its prepare results are too large to send to the primary slot. Returns whether it did.
-    pub(super) fn divert_large_replies(&mut self, host: &impl Host<B>) -> bool {
+    /// Abandons this commit attempt if the participants' replies are too large to pass through the log of the slot that
+    /// decides the transaction. Returns whether it did.
+    pub(super) fn abort_if_replies_too_large(&mut self, host: &impl Host<B>) -> bool {
         let bytes: usize = self.prepare_results.values().map(|result| result.len()).sum();
-        let beyond = bytes.saturating_sub(RESULT_TO_CALL_SIZE_RATIO * self.call.size());
+        let beyond = bytes.saturating_sub(LARGE_RESULT_SIZE_FACTOR * self.call.size());
         host.receipts_max().is_some_and(|max| beyond > max) && self.switch_to_trial_run(host)
     }
 
@@ -33,25 +36,25 @@ impl<B: Buffer, E> Coordinator<B, E> {
     /// transaction must run in its primary slot.
     fn switch_to_trial_run(&mut self, host: &impl Host<B>) -> bool {
         let needs_primary = self.is_primary_fixed
-            || self.params.is_woken
-            || self.reply_mode == ReplyMode::ThroughLog;
-        if self.sends_whole_scripts() {
-            self.fall_back_to_slots();
+            || self.params.was_blocked
+            || self.large_reply_strategy == ThroughLog;
+        if self.sends_scripts_to_key_owners() {
+            self.retry_with_slot_prepare();
         } else if self.params.is_multi_client {
             self.phase = Phase::Failing(Some(Failure::Unshared), self.transaction.home);
         } else if needs_primary || host.receipts_max().is_none() {
             return false;
         } else {
-            (self.planning_method, self.reply_mode) = (Method::Rehearsed, ReplyMode::TrialRun);
+            (self.planning_method, self.large_reply_strategy) = (Method::Rehearsed, TrialRun);
             self.phase = Phase::Failing(None, self.transaction.home);
         }
         true
     }
 
-    /// Falls back to executing the call in the log, large replies included, because its trial run hit a limit. A log
-    /// entry may have more memory available than a read or the host.
-    pub(super) fn fall_back_to_log(&mut self) {
-        (self.planning_method, self.reply_mode) = (Method::Drafted, ReplyMode::ThroughLog);
-        self.fall_back_to_slots();
+    /// Runs the transaction through the Raft log despite its large replies, because running it at the gateway hit a
+    /// limit. That may still succeed: applying an entry may be allowed more memory than a read or the gateway.
+    pub(super) fn fall_back_to_run_in_log(&mut self) {
+        (self.planning_method, self.large_reply_strategy) = (Method::Drafted, ThroughLog);
+        self.retry_with_slot_prepare();
     }
 }

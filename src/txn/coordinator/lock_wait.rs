@@ -9,7 +9,8 @@ use crate::step::Step;
 
 impl<B: Buffer, E> Coordinator<B, E> {
     pub(super) fn on_lock_conflict(&mut self, slot: Slot, answer: &[u8], host: &mut impl Host<B>) {
-        let wanted = Answer::wanted_slot(answer).filter(|_| self.group_prepare.is_some());
+        let wanted =
+            Answer::first_awaited_key_slot(answer).filter(|_| self.group_prepare.is_some());
         let contested = wanted.unwrap_or(slot);
         host.note(Event::Met(contested));
         self.conflicts.record(slot, contested, answer, host.now());
@@ -21,31 +22,33 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.phase = Phase::Failing(Some(Failure::Held), slot);
             return;
         }
-        // Most locks are released within a round or two. An immediate retry joins no queue, so it cannot deadlock.
+        // Retry at once, as most locks are released within a round trip or two. Not queueing, a retry cannot deadlock.
         if host.meets_locks_by_chance()
             && self.round_step == Step::Hold
-            && self.conflicts.maybe_retry(self.locked_slots.len())
+            && self.conflicts.retry_now_if_cheap(self.locked_slots.len())
         {
             self.phase = Phase::AwaitingLocks;
             return;
         }
-        // Also release the locks if the conflicting lock has outlived its lease, so that the delay does not spread to
-        // other keys.
+        // If the conflicting lock's lease has expired, release this transaction's own locks too. Otherwise clients that
+        // need its keys would be delayed as well.
         let yields = self.conflicts.must_release_locks
             || self.locked_slots.is_empty()
             || self.conflicts.holder_lease_expired;
-        // A transaction that has only read at the gateway holds no locks, so it can wait without restarting.
-        if self.round_step == Step::Ask && self.participants.is_empty() && self.round_count > 1 {
+        // So far the transaction has only read keys. With no locks to release, it can wait here instead of restarting.
+        let is_reading = self.round_step == Step::Ask && self.participants.is_empty();
+        if is_reading && self.prepare_rounds > 1 {
             self.phase = Phase::AwaitingLocks;
-            let calls = self.conflicts.join_queues(self.params.ticket, false);
-            return self.send_to_slots(calls, host);
+            let calls = self.conflicts.join_queues(self.params.lock_queue_ticket, false);
+            return self.send_per_slot_requests(calls, host);
         }
         if yields {
             self.abort_participants(host);
         }
-        // Suggest the contested slot as the next primary, because the primary slot needs no prepare.
+        // Suggest the contested slot as the retry's deciding (primary) slot, which commits without a prepare phase.
         self.phase = if yields { Phase::Backoff(slot) } else { Phase::AwaitingLocks };
-        let calls = self.conflicts.join_queues(self.params.ticket, !yields || self.params.is_woken);
-        self.send_to_slots(calls, host);
+        let has_locks = !yields || self.params.was_blocked;
+        let calls = self.conflicts.join_queues(self.params.lock_queue_ticket, has_locks);
+        self.send_per_slot_requests(calls, host);
     }
 }

@@ -41,16 +41,17 @@ use crate::dating::{StepParams, StepTimes, ValidityWindow};
 use crate::keepers::Keepers;
 use crate::locks::lock_queue_ticket;
 use crate::planted::{PlantedBug, is_planted};
-use crate::rehearsal::{CommitPlan, KEYS_CHANGED, SlotPayloads};
+use crate::rehearsal::{CommitPlan, KEYS_CHANGED, MessagesBySlot};
 use crate::slot_ranges::SlotRanges;
 use crate::step::{RUNS, Step};
 use crate::transaction::{NO_FENCE, Transaction, Unfinished};
 
 pub use host::{Buffer, Event, Failure, Host, Method, Start};
 
-/// The base lease, during which recovery does not abort a transaction. Each `LEASE_BYTES_PER_MICRO` call bytes add 1 µs.
+/// The minimum time before a transaction may be aborted as abandoned. It grows by 1 µs for every
+/// `CALL_BYTES_PER_LEASE_US` bytes of the transaction's commands.
 const BASE_LEASE: Micros = Micros::from_secs(2);
-const LEASE_BYTES_PER_MICRO: u64 = 2;
+const CALL_BYTES_PER_LEASE_US: u64 = 2;
 
 /// The longest lease of a transaction attempt. A transaction that would need a longer one fails.
 const LEASE_MAX: Micros = Micros::from_secs(3_600);
@@ -59,7 +60,7 @@ const LEASE_MAX: Micros = Micros::from_secs(3_600);
 const RETRY_PAUSE: Micros = Micros::from_millis(5);
 
 /// The maximum number of times that the back-off between transaction attempts doubles.
-const BACKOFF_SHIFT_MAX: u32 = 6;
+const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
 /// The maximum number of prepare rounds per attempt. After `PREPARE_TIME_MAX`, the limit drops to `PREPARE_ROUNDS_MIN`.
 const PREPARE_ROUNDS_MAX: u32 = 1_000;
@@ -70,8 +71,8 @@ const PREPARE_ROUNDS_MIN: u32 = 16;
 /// other clients, which must not time out.
 const RANGE_LOCK_TIME_MAX: Micros = Micros::from_secs(2);
 
-/// The largest call whose per-slot requests the host derives locally, without asking the primary slot.
-const LOCAL_PLAN_BYTES_MAX: usize = 512 << 10;
+/// The size limit of a command that the coordinator's side splits into per-slot requests itself, saving a round trip.
+const LOCAL_PLAN_CALL_BYTES_MAX: usize = 512 << 10;
 
 /// The outcome of one step or of the whole transaction: the response bytes, or a failure.
 pub type Told<B, E> = Result<<B as Buffer>::Piece, Failure<E>>;
@@ -82,30 +83,30 @@ pub struct Coordinator<B: Buffer, E> {
     /// The encoded script sources (`SOURCES` prefix) that are sent ahead of the call, and the transaction's call.
     scripts: Vec<u8>,
     call: B,
-    /// Whether the primary slot is fixed, as when the call stores a record there.
+    /// Whether retries must keep the same deciding (primary) slot, for example since the command stores a record there.
     is_primary_fixed: bool,
     /// The ranges that a call on the whole keyspace locks instead of slots. Each is named by its first slot.
     slot_ranges: Option<SlotRanges>,
-    /// How the commands that each slot must prepare are found. If the coordinator cannot derive them itself
-    /// (`Drafted`), it asks the primary slot (`Tried`).
+    /// How the coordinator finds out which commands each slot must prepare: it works them out itself if it can
+    /// (`Drafted`), and otherwise asks the slot that decides the commit (`Tried`).
     planning_method: Method,
     trial_run: TrialRunState,
-    reply_mode: ReplyMode,
+    large_reply_strategy: LargeReplyStrategy,
     /// The state for preparing once per group, or `None` if the transaction prepares slot by slot.
     group_prepare: Option<GroupPrepare>,
     transaction: Transaction,
-    /// The transaction's lock queue ticket and timestamp, and the local time when the groups' clocks showed the latter.
+    /// The transaction's place in lock queues and its timestamp, and the local time that matches that timestamp.
     params: StepParams,
     timestamp_taken_at: Time,
     /// When the steps of this round were sent.
-    sent_at: Time,
+    steps_sent_at: Time,
     started_at: Time,
     lease: Micros,
     phase: Phase<E>,
     /// The number of times the transaction has restarted.
     attempts: u32,
-    /// The number of prepare rounds in this attempt, and the slots in which the attempt may hold locks.
-    round_count: u32,
+    /// The number of prepare rounds in this attempt. `participants` are the slots in which it may hold locks.
+    prepare_rounds: u32,
     participants: BTreeSet<Slot>,
     /// The participants that have confirmed their locks.
     locked_slots: BTreeSet<Slot>,
@@ -113,7 +114,7 @@ pub struct Coordinator<B: Buffer, E> {
     round_step: Step,
     /// The unanswered requests, the slots whose requests are not sent yet, and the total size of the sent ones.
     requests: BTreeMap<Slot, B::Piece>,
-    unsent_slots: VecDeque<Slot>,
+    slots_left_to_prepare: VecDeque<Slot>,
     bytes_in_flight: usize,
     in_flight: usize,
     conflicts: LockConflicts,
@@ -128,30 +129,30 @@ struct GroupPrepare {
     slots: Vec<Slot>,
     /// For each group, the slot that receives its prepare and commit. Chosen once the primary slot is known.
     delegate_slots: Option<Keepers>,
-    /// Whether each script is sent whole to the group that has its keys. Needs one prepare per group, not per slot.
-    sends_whole_scripts: bool,
+    /// Whether a script is sent whole to the group that has its keys. Requires groups to prepare all slots at once.
+    sends_scripts_to_key_owners: bool,
 }
 
-/// Whether large replies have changed how a transaction is executed (see `large_replies`).
+/// How a transaction is executed, given the size of its replies (see `large_replies`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ReplyMode {
-    /// The replies are small, so they do not change how the transaction is executed.
+enum LargeReplyStrategy {
+    /// The initial mode: no reply has been large enough to need special handling.
     SmallReplies,
-    /// The replies are large, so the transaction runs at the gateway on copies of its keys, keeping them unlogged.
+    /// To keep its large replies out of the Raft log, the transaction runs at the gateway on copies of its keys.
     TrialRun,
-    /// Running the transaction at the gateway hit a limit, so its large replies go through the Raft log after all.
+    /// Large replies go through the Raft log, because avoiding that by running the transaction at the gateway hit a limit.
     ThroughLog,
 }
 
 #[derive(Debug, Default)]
 struct TrialRunState {
     has_begun: bool,
-    /// The read results to pass to the trial run when it resumes.
-    read_results: SlotPayloads,
-    /// The commit plan of the run at the gateway, kept until the commit. It retains only the primary slot's payload.
-    plan: Option<CommitPlan>,
-    /// When the transaction last renewed the leases of all the locks that it holds while running at the gateway.
-    renewed_at: Time,
+    /// The groups' replies to reads, for which the gateway's execution of the transaction is paused.
+    read_results: MessagesBySlot,
+    /// What to commit, as computed by running the transaction at the gateway. Only the primary slot's request is kept.
+    commit_plan: Option<CommitPlan>,
+    /// When the transaction's locks were last renewed, to keep them from expiring while the gateway executes it.
+    lock_leases_renewed_at: Time,
     /// Whether this round's reads may be stale, so that a deposed leader may answer them.
     allows_stale_reads: bool,
 }
@@ -185,8 +186,8 @@ struct OutageProbe<E> {
     started_at: Time,
     /// The error with which the transaction fails once its in-flight steps complete.
     error: Option<Failure<E>>,
-    /// The groups that are probed because they seem to be down. If there are any, the wait may be long.
-    suspect_groups: BTreeSet<u32>,
+    /// The groups that seem to be down, and are being probed. The transaction may have to wait long for them.
+    possibly_down_groups: BTreeSet<u32>,
 }
 
 impl<B: Buffer, E> Coordinator<B, E> {
@@ -205,10 +206,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
             lease_ms: 0,
             joins: 0,
         };
-        let lease = Micros(BASE_LEASE.0 + call.size() as u64 / LEASE_BYTES_PER_MICRO);
+        let lease = Micros(BASE_LEASE.0 + call.size() as u64 / CALL_BYTES_PER_LEASE_US);
         let idle = Self::new_idle(transaction, host.now());
-        let ticket = lock_queue_ticket(since.0, transaction.nonce);
-        let params = StepParams { ticket, is_woken, is_multi_client: is_shared, ..idle.params };
+        let params = StepParams {
+            lock_queue_ticket: lock_queue_ticket(since.0, transaction.nonce),
+            was_blocked: is_woken,
+            is_multi_client: is_shared,
+            ..idle.params
+        };
         let is_primary_fixed = primary.is_some();
         let mut coordinator =
             Self { scripts, call, is_primary_fixed, planning_method, params, lease, ..idle };
@@ -222,37 +227,35 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub fn take_over(left: Unfinished, host: &mut impl Host<B>) -> Self {
         let mut coordinator = Self::new_idle(left.transaction, host.now());
         coordinator.participants.extend(left.held);
-        coordinator.send_resolve(host);
+        coordinator.query_commit_decision(host);
         coordinator
     }
 
     fn new_idle(transaction: Transaction, now: Time) -> Self {
-        let (scripts, call, participants, locked_slots, prepare_results, requests, unsent_slots) =
-            Default::default();
         Self {
-            scripts,
-            call,
+            scripts: Vec::new(),
+            call: B::default(),
             is_primary_fixed: false,
             slot_ranges: None,
             planning_method: Method::Tried,
             trial_run: TrialRunState::default(),
-            reply_mode: ReplyMode::SmallReplies,
+            large_reply_strategy: LargeReplyStrategy::SmallReplies,
             group_prepare: None,
             round_step: Step::Hold,
             transaction,
             params: StepParams::default(),
             timestamp_taken_at: now,
-            sent_at: now,
+            steps_sent_at: now,
             started_at: now,
             lease: BASE_LEASE,
             phase: Phase::TryingAtPrimary,
             attempts: 0,
-            round_count: 0,
-            participants,
-            locked_slots,
-            prepare_results,
-            requests,
-            unsent_slots,
+            prepare_rounds: 0,
+            participants: BTreeSet::new(),
+            locked_slots: BTreeSet::new(),
+            prepare_results: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            slots_left_to_prepare: VecDeque::new(),
             bytes_in_flight: 0,
             in_flight: 0,
             conflicts: LockConflicts::default(),
@@ -264,7 +267,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
     pub const fn is_yielding(&self) -> bool {
         matches!(self.phase, Phase::Backoff(_))
             && self.slot_ranges.is_none()
-            && matches!(self.reply_mode, ReplyMode::SmallReplies)
+            && matches!(self.large_reply_strategy, LargeReplyStrategy::SmallReplies)
     }
 
     /// Whether the transaction is in its first attempt and waits only for responses, not for a lock or a back-off.
@@ -272,25 +275,25 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.attempts == 0 && matches!(self.phase, Phase::Preparing | Phase::TryingAtPrimary)
     }
 
-    /// Returns whether the transaction has ended, and none of its steps that release locks is still in flight.
+    /// Whether the transaction has committed or aborted, and none of its unlock requests is still in flight.
     pub const fn has_released(&self) -> bool {
         matches!(self.phase, Phase::ApplyingDecision(_)) && self.in_flight == 0
             || matches!(self.phase, Phase::RemovingDecision)
     }
 
-    /// Returns whether only the removal of the decision record is in flight, so that no key is still locked.
+    /// Returns whether all locks are released, and only the cleanup of the stored commit decision is still in flight.
     pub const fn is_forgetting(&self) -> bool {
         matches!(self.phase, Phase::RemovingDecision)
     }
 
-    /// Replaces the transaction's call with one that includes more clients' commands and uses `slots`.
+    /// Replaces the commands to commit with a larger batch, on `slots`, after more clients have joined this commit.
     ///
     /// # Panics
     /// Unless `is_yielding` is true.
     pub fn extend(&mut self, (sources, call): (Vec<u8>, B), slots: &[Slot]) {
-        assert!(self.is_yielding(), "round {} of attempt {}", self.round_count, self.attempts);
+        assert!(self.is_yielding(), "round {} of attempt {}", self.prepare_rounds, self.attempts);
         (self.scripts, self.call, self.params.is_multi_client) = (sources, call, true);
-        self.set_used_slots(slots);
+        self.set_txn_key_slots(slots);
     }
 
     /// Handles the outcome of a step. Returns the transaction's result exactly once.
@@ -341,7 +344,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 }
                 Phase::Failing(None, primary) => {
                     self.abort_participants(host);
-                    self.conflicts.clear_round();
+                    self.conflicts.discard_current_conflicts();
                     self.phase = Phase::Backoff(primary);
                 }
                 Phase::Backoff(primary) => self.restart(primary, host),
@@ -359,8 +362,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         None
     }
 
-    /// Starts the next round of requests. Depending on the method, resumes the run at the gateway, sends the prepares
-    /// that the host has derived, or asks the primary slot to execute the transaction.
+    /// Starts the next round of requests. Depending on `planning_method`, it resumes executing the transaction at the
+    /// gateway, sends prepares derived from the command alone, or asks the deciding (primary) slot to execute it.
     fn begin_round(&mut self, pause: Micros, host: &mut impl Host<B>) {
         let planned = self.plan_requests_locally(host);
         if self.planning_method == Method::Rehearsed {
@@ -368,11 +371,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         self.choose_delegates(host);
         let Some(mut needs) = planned else { return self.send_try_to_primary(pause, host) };
-        if self.attempts == 0
-            && !self.is_primary_fixed
-            && self.group_prepare.is_none()
-            && !needs.is_empty()
-        {
+        let may_change_primary = self.attempts == 0 && !self.is_primary_fixed;
+        if may_change_primary && self.group_prepare.is_none() && !needs.is_empty() {
             let slots: Vec<_> = needs.iter().map(|&(slot, _)| slot).collect();
             self.transaction.home = host.choose_home(&slots);
         }
@@ -382,59 +382,60 @@ impl<B: Buffer, E> Coordinator<B, E> {
             return self.send_try_to_primary(pause, host);
         }
         if needs.iter().map(|&(slot, _)| slot).chain([primary]).any(|slot| host.seems_down(slot)) {
-            // Do not prepare yet: while a group is down, the locks could block slots of healthy groups until it recovers.
-            self.stop_local_planning();
+            // A needed group seems down. Do not prepare yet, or keys in healthy groups could stay locked until it recovers.
+            self.leave_planning_to_primary();
             return self.send_try_to_primary(pause, host);
         }
         self.transaction.fence = host.fence_of(primary);
-        self.begin_step_round(Step::Hold, needs, pause, host);
+        self.send_step_to_slots(Step::Hold, needs, pause, host);
     }
 
-    fn plan_requests_locally(&mut self, host: &mut impl Host<B>) -> Option<SlotPayloads> {
-        if self.planning_method != Method::Drafted || self.round_count > 0 {
+    fn plan_requests_locally(&mut self, host: &mut impl Host<B>) -> Option<MessagesBySlot> {
+        if self.planning_method != Method::Drafted || self.prepare_rounds > 0 {
             return None;
         }
-        let fits = self.call.size() <= LOCAL_PLAN_BYTES_MAX;
+        let fits = self.call.size() <= LOCAL_PLAN_CALL_BYTES_MAX;
         self.choose_delegates(host);
-        let needs = if fits { host.draft(&self.call, self.group_delegates()) } else { None };
+        let needs = if fits { host.draft(&self.call, self.delegate_slots()) } else { None };
         if needs.is_none() {
-            self.stop_local_planning();
+            self.leave_planning_to_primary();
             self.stop_group_prepare();
         }
         needs
     }
 
-    fn stop_local_planning(&mut self) {
+    fn leave_planning_to_primary(&mut self) {
         if self.planning_method == Method::Drafted {
             self.planning_method = Method::Tried;
         }
     }
 
     fn send_try_to_primary(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        if self.divert_large_replies(host) || self.probe_if_group_down(host) {
+        if self.abort_if_replies_too_large(host) || self.probe_if_group_down(host) {
             return;
         }
-        // Only the first prepare round leaves the primary slot unlocked. Later rounds lock it, so that concurrent
-        // writes cannot keep changing what the other slots must prepare.
-        let step = if self.round_count > 0 { Step::TryHolding } else { Step::Try };
+        // The primary slot computes the other slots' requests from its own keys. Later rounds also lock those keys,
+        // or concurrent writes could keep changing the requests and the transaction would never commit.
+        let step = if self.prepare_rounds > 0 { Step::TryHolding } else { Step::Try };
         self.renew_lease(host.now());
         let mut call = B::from([&self.scripts[..], &self.step_prefix(step)].concat());
         let others =
             self.prepare_results.iter().filter(|(slot, _)| **slot != self.transaction.home);
         let results = others.map(|(_, result)| result);
-        push_length(&mut call, results.clone().map(|it| size_of::<u32>() + it.len()).sum());
+        let encoded_bytes = results.clone().map(|it| size_of::<u32>() + it.len()).sum();
+        push_argument_length(&mut call, encoded_bytes);
         for result in results {
-            push_length(&mut call, result.len());
+            push_argument_length(&mut call, result.len());
             call.add_piece(result);
         }
-        if let Some(delegates) = self.group_delegates() {
+        if let Some(delegates) = self.delegate_slots() {
             call.add_bytes(&call_of([delegates.to_bytes()]));
         }
         if let Some(ranges) = &self.slot_ranges {
             call.add_bytes(&call_of([RUNS, &ranges.to_bytes()]));
         }
         call.add_all(&self.call);
-        (self.phase, self.sent_at) = (Phase::TryingAtPrimary, host.now());
+        (self.phase, self.steps_sent_at) = (Phase::TryingAtPrimary, host.now());
         self.in_flight += 1;
         host.send(pause, self.transaction.home, call);
     }
@@ -444,31 +445,35 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn renew_lease(&mut self, now: Time) {
         let lease = self.lease.0 + now.since(self.started_at).min(PREPARE_TIME_MAX).0;
         self.transaction.lease_ms = u32::try_from(lease / 1_000).unwrap_or(u32::MAX);
-        self.params.elapsed_ms = now.since(self.timestamp_taken_at).0 / 1_000;
+        self.params.timestamp_age_ms = now.since(self.timestamp_taken_at).0 / 1_000;
     }
 
     /// Proposes the host's current time as the timestamp. No slot is prepared yet, so any value is valid.
     fn propose_timestamp(&mut self, host: &impl Host<B>) {
-        let StepParams { ticket, is_woken, is_multi_client, .. } = self.params;
-        let timestamp = host.date();
-        self.params =
-            StepParams { ticket, is_woken, is_multi_client, timestamp, ..StepParams::default() };
+        self.params = StepParams {
+            lock_queue_ticket: self.params.lock_queue_ticket,
+            was_blocked: self.params.was_blocked,
+            is_multi_client: self.params.is_multi_client,
+            timestamp: host.date(),
+            ..StepParams::default()
+        };
         self.timestamp_taken_at = host.now();
     }
 
-    /// Adopts the timestamp that the primary slot used, and drops the prepare results if they are not valid at it.
-    fn adopt_timestamp(
+    /// Adopts the timestamp at which the deciding (primary) slot ran the transaction. Discards the other slots' prepare
+    /// results if they do not hold at that time.
+    fn adopt_primary_timestamp(
         &mut self,
         StepTimes { now, ran_at, validity }: StepTimes,
         host: &mut impl Host<B>,
     ) {
-        host.note(Event::Dated(now, self.sent_at));
-        if !self.params.is_valid_at(ran_at) {
+        host.note(Event::Dated(now, self.steps_sent_at));
+        if !self.params.are_replies_valid_at(ran_at) {
             self.prepare_results.clear();
             self.params.validity = ValidityWindow::default();
         }
         self.params.validity.locked_at = validity.locked_at;
-        (self.params.timestamp, self.params.timestamp_confirmed) = (ran_at, true);
+        (self.params.timestamp, self.params.is_timestamp_confirmed) = (ran_at, true);
         self.timestamp_taken_at =
             Time(host.now().0.saturating_sub(now.saturating_sub(ran_at).saturating_mul(1_000)));
     }
@@ -487,42 +492,48 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Some(Answer::Committed(slots, reply)) => {
                 host.note(Event::Committed);
                 self.participants.remove(&primary);
-                self.release_scratch_copies(true, host);
+                self.free_temporary_key_copies(true, host);
                 self.finish(&slots, host);
                 return Some(Ok(B::share(&bytes, reply)));
             }
-            // Execution limits restart with each prepare round, so only this check stops an endless series of rounds.
+            // The transaction asks for yet another prepare round. Its work limits reset each round, so only this check
+            // stops it from going on forever.
             Some(Answer::Needs(..)) if self.exceeds_round_limit(host.now()) => {
                 self.participants.insert(primary);
                 self.phase = Phase::Failing(Some(Failure::Endless), primary);
             }
             Some(Answer::Needs(fence, needs)) => {
-                self.participants.extend((self.round_count > 0).then_some(primary));
-                self.locked_slots.extend((self.round_count > 0).then_some(primary));
-                self.stop_local_planning();
+                self.participants.extend((self.prepare_rounds > 0).then_some(primary));
+                self.locked_slots.extend((self.prepare_rounds > 0).then_some(primary));
+                self.leave_planning_to_primary();
                 if let Some(timing) = StepTimes::from_answer(&bytes) {
-                    self.adopt_timestamp(timing, host);
+                    self.adopt_primary_timestamp(timing, host);
                 }
                 self.transaction.fence = fence;
                 host.note(Event::Fenced(primary, fence));
                 let needs = needs.into_iter().map(|(slot, it)| (slot, B::share(&bytes, it)));
-                self.begin_step_round(Step::Hold, needs, Micros(0), host);
+                self.send_step_to_slots(Step::Hold, needs, Micros(0), host);
             }
             Some(Answer::Receipt(KEYS_CHANGED)) => {
                 self.participants.insert(primary);
                 self.locked_slots.insert(primary);
                 host.note(Event::Met(primary));
-                (self.trial_run.plan, self.phase) = (None, Phase::Preparing);
+                (self.trial_run.commit_plan, self.phase) = (None, Phase::Preparing);
             }
-            Some(Answer::NeedsRuns) if self.slot_ranges.is_none() => self.restart_with_ranges(host),
-            Some(Answer::Foreign) if self.group_prepare.is_some() => self.on_reject(&bytes, host),
+            Some(Answer::NeedsRuns) if self.slot_ranges.is_none() => {
+                self.restart_locking_all_slots(host);
+            }
+            Some(Answer::Foreign) if self.group_prepare.is_some() => {
+                self.on_group_request_rejected(&bytes, host);
+            }
             Some(Answer::Busy(_)) => self.on_lock_conflict(primary, &bytes, host),
             Some(Answer::Aborted) => {
                 host.note(Event::Aborted);
                 match Answer::fence(&bytes) {
                     Some(fence) => host.note(Event::Fenced(primary, fence)),
-                    // Start the next attempt with a `TRY`, the only step that returns the primary slot's fencing token.
-                    None => self.stop_local_planning(),
+                    // The abort reply lacks the fencing token that a commit needs, so start the retry with `TRY`, which
+                    // returns it.
+                    None => self.leave_planning_to_primary(),
                 }
                 self.lease = Micros(2 * self.lease.0);
                 let error = (self.lease > LEASE_MAX).then_some(Failure::TimedOut);
@@ -533,13 +544,13 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.advance_phase(host)
     }
 
-    /// Restarts with locks on all slot ranges. The transaction gets top priority, because it waits for every lock
-    /// holder and none may wait for it.
-    fn restart_with_ranges(&mut self, host: &mut impl Host<B>) {
+    /// Restarts the transaction so that it locks the whole keyspace. It gets top priority, because it waits for every
+    /// other lock holder, and would deadlock with one that waited for it.
+    fn restart_locking_all_slots(&mut self, host: &mut impl Host<B>) {
         let primary = self.transaction.home;
         (self.is_primary_fixed, self.transaction.since) = (true, 0);
         self.slot_ranges = Some(SlotRanges::new([], primary));
-        self.stop_local_planning();
+        self.leave_planning_to_primary();
         self.stop_group_prepare();
         self.probe_all_groups(host);
     }
@@ -547,8 +558,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn exceeds_round_limit(&self, now: Time) -> bool {
         let time_max =
             if self.slot_ranges.is_some() { RANGE_LOCK_TIME_MAX } else { PREPARE_TIME_MAX };
-        self.round_count >= PREPARE_ROUNDS_MAX
-            || self.round_count >= PREPARE_ROUNDS_MIN && now.since(self.started_at) >= time_max
+        self.prepare_rounds >= PREPARE_ROUNDS_MAX
+            || self.prepare_rounds >= PREPARE_ROUNDS_MIN && now.since(self.started_at) >= time_max
     }
 
     /// Reports an unknown commit outcome to the client at once, and asks the primary slot for the decision.
@@ -558,7 +569,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.abort_participants(host);
         } else if !self.participants.is_empty() {
             self.transaction.lease_ms = 0;
-            self.send_resolve(host);
+            self.query_commit_decision(host);
         }
         Err(error)
     }
@@ -571,10 +582,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Handles a rejected request to lock keys. A per-group request may still succeed slot by slot.
     fn on_step_rejected(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
-        if self.group_prepare.is_some()
-            && (matches!(error, Failure::TooOld) || self.can_retry(host))
-        {
-            self.fall_back_to_slots();
+        let is_per_group = self.group_prepare.is_some();
+        if is_per_group && (matches!(error, Failure::TooOld) || self.can_retry(host)) {
+            self.retry_with_slot_prepare();
         } else {
             self.fail_attempt(error, slot, host);
         }
@@ -585,12 +595,12 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn fail_attempt(&mut self, error: Failure<E>, slot: Slot, host: &impl Host<B>) {
         let is_early =
             matches!(error, Failure::TooOld) && host.now().since(self.started_at) < host.patience();
-        self.conflicts.holder_unconfirmed = true;
+        self.conflicts.is_lock_holder_unconfirmed = true;
         self.phase = Phase::Failing((!is_early).then_some(error), slot);
     }
 
     fn retry_round(&mut self, host: &mut impl Host<B>) {
-        let pause = if self.conflicts.holder_unconfirmed { RETRY_PAUSE } else { Micros(0) };
+        let pause = if self.conflicts.is_lock_holder_unconfirmed { RETRY_PAUSE } else { Micros(0) };
         if !self.requests.is_empty() {
             self.begin_prepare_round(pause, host);
         } else if self.planning_method == Method::Rehearsed {
@@ -606,21 +616,21 @@ impl<B: Buffer, E> Coordinator<B, E> {
         let nonce = host.nonce();
         self.transaction =
             Transaction { nonce, home: primary, fence: NO_FENCE, ..self.transaction };
-        (self.round_count, self.trial_run, self.prepare_results, self.requests) =
+        (self.prepare_rounds, self.trial_run, self.prepare_results, self.requests) =
             Default::default();
         self.group_prepare.iter_mut().for_each(|it| it.delegate_slots = None);
         self.propose_timestamp(host);
         if let Some(ranges) = &mut self.slot_ranges {
             *ranges = SlotRanges::new(host.range_starts(), primary);
         }
-        let longest = (RETRY_PAUSE.0 << self.attempts.min(BACKOFF_SHIFT_MAX)) - RETRY_PAUSE.0;
+        let longest = (RETRY_PAUSE.0 << self.attempts.min(BACKOFF_DOUBLINGS_MAX)) - RETRY_PAUSE.0;
         self.attempts += 1;
-        let pause =
-            if self.conflicts.holder_unconfirmed { host.pause(Micros(longest)) } else { Micros(0) };
+        let backs_off = self.conflicts.is_lock_holder_unconfirmed;
+        let pause = if backs_off { host.pause(Micros(longest)) } else { Micros(0) };
         self.begin_round(pause, host);
     }
 
-    fn send_resolve(&mut self, host: &mut impl Host<B>) {
+    fn query_commit_decision(&mut self, host: &mut impl Host<B>) {
         self.phase = Phase::QueryingDecision;
         self.send(self.transaction.home, Step::Resolve, host);
     }
@@ -647,11 +657,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.send(slot, Step::Run, host);
         }
         self.abort_participants(host);
-        let calls = self.conflicts.leave_queues(self.params.ticket);
-        self.send_to_slots(calls, host);
+        let calls = self.conflicts.leave_lock_queues(self.params.lock_queue_ticket);
+        self.send_per_slot_requests(calls, host);
     }
 
-    fn send_to_slots(&mut self, calls: Vec<(Slot, Vec<u8>)>, host: &mut impl Host<B>) {
+    fn send_per_slot_requests(&mut self, calls: Vec<(Slot, Vec<u8>)>, host: &mut impl Host<B>) {
         self.in_flight += calls.len();
         for (slot, call) in calls {
             host.send(Micros(0), slot, call.into());
@@ -660,7 +670,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     fn abort_participants(&mut self, host: &mut impl Host<B>) {
         self.locked_slots.clear();
-        self.release_scratch_copies(false, host);
+        self.free_temporary_key_copies(false, host);
         for slot in std::mem::take(&mut self.participants) {
             self.send(slot, Step::Drop, host);
         }
@@ -673,6 +683,6 @@ impl<B: Buffer, E> Coordinator<B, E> {
 }
 
 /// Appends an argument's length prefix. The caller then appends the argument's bytes.
-fn push_length(call: &mut impl Buffer, length: usize) {
+fn push_argument_length(call: &mut impl Buffer, length: usize) {
     call.add_bytes(&u32::try_from(length).expect("calls are far below 4 GiB").to_le_bytes());
 }

@@ -22,7 +22,7 @@ use crate::step::Step;
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Whether the transaction has released its locks, and waits for a group that seems down.
     pub fn is_stalled(&self) -> bool {
-        matches!(&self.phase, Phase::Probing(probe) if !probe.suspect_groups.is_empty())
+        matches!(&self.phase, Phase::Probing(probe) if !probe.possibly_down_groups.is_empty())
     }
 
     /// Stops retrying a transaction that is waiting for an unreachable group. It has had no effect, and will have none.
@@ -50,8 +50,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
         self.probe_groups(Vec::new(), BTreeSet::new(), host);
         self.give_up();
-        let calls = self.conflicts.leave_queues(self.params.ticket);
-        self.send_to_slots(calls, host);
+        let calls = self.conflicts.leave_lock_queues(self.params.lock_queue_ticket);
+        self.send_per_slot_requests(calls, host);
         true
     }
 
@@ -67,7 +67,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if !host.has_outages() {
             return false;
         }
-        // Ignore the primary slot's group while the transaction has only read, as another primary may still be chosen.
+        // While the transaction has only read, another slot can still be chosen to decide it (as its primary). So it
+        // does not matter yet if the current primary's group is down.
         let is_reading = self.round_step == Step::Ask && self.participants.is_empty();
         let primary = (!is_reading).then_some(self.transaction.home);
         let ranges = self.slot_ranges.iter().flat_map(|_| host.range_starts());
@@ -87,7 +88,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         true
     }
 
-    /// Probes every group before locking all slots, because an undetected outage would then block every client.
+    /// Checks that every group responds before all slots are locked. Otherwise the transaction could hold those locks,
+    /// and block every client, while it waits for a group that is down.
     pub(super) fn probe_all_groups(&mut self, host: &mut impl Host<B>) {
         if !self.probe_if_group_down(host) {
             let starts = host.range_starts().into_iter();
@@ -100,32 +102,34 @@ impl<B: Buffer, E> Coordinator<B, E> {
     fn probe_groups(
         &mut self,
         slots: Vec<Slot>,
-        suspect_groups: BTreeSet<u32>,
+        possibly_down_groups: BTreeSet<u32>,
         host: &mut impl Host<B>,
     ) {
-        let (started_at, is_stalled) = (host.now(), !suspect_groups.is_empty());
+        let (started_at, is_stalled) = (host.now(), !possibly_down_groups.is_empty());
         let error = match std::mem::replace(&mut self.phase, Phase::TrialRunYielded) {
-            Phase::Failing(error, _) | Phase::Probing(OutageProbe { error, .. }) => error,
+            Phase::Failing(error, _) => error,
+            Phase::Probing(probe) => probe.error,
             _ => None,
         };
-        self.phase = Phase::Probing(OutageProbe { started_at, error, suspect_groups });
+        self.phase = Phase::Probing(OutageProbe { started_at, error, possibly_down_groups });
         // An in-flight prepare may lock its slot after the abort arrives, so the slot is aborted again at the end.
         let unsettled =
             if self.in_flight > 0 { self.participants.clone() } else { BTreeSet::new() };
         self.participants.extend(slots);
         self.abort_participants(host);
         self.participants = unsettled;
-        self.conflicts.clear_round();
+        self.conflicts.discard_current_conflicts();
         if is_stalled {
-            let calls = self.conflicts.leave_queues(self.params.ticket);
-            self.send_to_slots(calls, host);
+            let calls = self.conflicts.leave_lock_queues(self.params.lock_queue_ticket);
+            self.send_per_slot_requests(calls, host);
         }
     }
 
-    /// Handles the outcome of a check that a group is reachable, or of a request that was sent before the check.
+    /// Handles a reply that arrives while probing whether a group is down: to the probe, or to an earlier request.
     pub(super) fn on_probe_reply(&mut self, slot: Slot, outcome: Told<B, E>, host: &impl Host<B>) {
         let Phase::Probing(probe) = &mut self.phase else { unreachable!("the caller has looked") };
-        // A quick rejection shows that the group is available. The next attempt finds out whether the rejection matters.
+        // The probe only tests that the group is up, and a quick rejection proves that too. If the rejection's cause
+        // matters, the transaction's next attempt will run into it.
         let is_slow = host.now().since(probe.started_at).0 >= host.patience().0 / 4;
         match outcome {
             Err(Failure::Uncertain(_)) => _ = probe.error.get_or_insert(Failure::TimedOut),
@@ -138,9 +142,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
 
     /// Returns the coordinator's next phase, after all requests of the availability probe have completed.
     pub(super) fn end_probe(&mut self, probe: OutageProbe<E>) -> Phase<E> {
-        // Remember the groups that answered the probe. The host may still report them as down, which would stall every
-        // attempt.
-        self.responsive_groups.extend(probe.suspect_groups);
+        // Remember that these groups responded. Otherwise a stale report that they are down would stall every retry.
+        self.responsive_groups.extend(probe.possibly_down_groups);
         Phase::Failing(probe.error, self.transaction.home)
     }
 }

@@ -3,29 +3,30 @@
 use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
 
+use super::LargeReplyStrategy::TrialRun;
 use super::host::{Buffer, Event, Failure, Host, Method};
-use super::{Coordinator, Phase, ReplyMode, Told, push_length};
+use super::{Coordinator, Phase, Told, push_argument_length};
 use crate::answer::Answer;
 use crate::dating::{StepParams, StepTimes};
 use crate::step::Step;
 
-/// The approximate limit on request bytes in flight. Each step has the same timeout, however many are in flight.
+/// The approximate limit on request bytes in flight. More could time out, as the timeout does not grow with load.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 impl<B: Buffer, E> Coordinator<B, E> {
     /// Starts a round that sends `step` to each slot in `bodies`, with that slot's payload.
-    pub(super) fn begin_step_round(
+    pub(super) fn send_step_to_slots(
         &mut self,
         step: Step,
         bodies: impl IntoIterator<Item = (Slot, impl Into<B::Piece>)>,
         pause: Micros,
         host: &mut impl Host<B>,
     ) {
-        // A later round means that slots were prepared, which counts as progress and restarts the lock wait timeout.
-        if self.round_count > 0 {
-            self.conflicts.record_progress();
+        // If an earlier round has prepared slots, the transaction is making progress, so restart its lock timeout.
+        if self.prepare_rounds > 0 {
+            self.conflicts.clear_blocked_state();
         }
-        (self.round_count, self.round_step) = (self.round_count.saturating_add(1), step);
+        (self.prepare_rounds, self.round_step) = (self.prepare_rounds.saturating_add(1), step);
         self.requests = bodies.into_iter().map(|(slot, body)| (slot, body.into())).collect();
         self.begin_prepare_round(pause, host);
     }
@@ -34,14 +35,14 @@ impl<B: Buffer, E> Coordinator<B, E> {
         if self.probe_if_group_down(host) {
             return;
         }
-        self.unsent_slots = self.requests.keys().copied().collect();
-        (self.phase, self.sent_at, self.bytes_in_flight) = (Phase::Preparing, host.now(), 0);
+        self.slots_left_to_prepare = self.requests.keys().copied().collect();
+        (self.phase, self.steps_sent_at, self.bytes_in_flight) = (Phase::Preparing, host.now(), 0);
         self.send_requests(pause, host);
     }
 
     fn send_requests(&mut self, pause: Micros, host: &mut impl Host<B>) {
         while self.bytes_in_flight < IN_FLIGHT_BYTES_MAX
-            && let Some(slot) = self.unsent_slots.pop_front()
+            && let Some(slot) = self.slots_left_to_prepare.pop_front()
         {
             self.bytes_in_flight += self.requests[&slot].len();
             self.send_prepare(slot, pause, host);
@@ -56,15 +57,15 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 let params = StepParams { allows_stale_read, ..self.params };
                 Step::Ask.on_terms(&self.transaction, &params)
             }
-            step if self.sends_whole_scripts() => {
+            step if self.sends_scripts_to_key_owners() => {
                 [&self.scripts[..], &self.step_prefix(step)].concat()
             }
             step => self.step_prefix(step),
         };
         let (mut call, requests) = (B::from(head), &self.requests[&slot]);
-        push_length(&mut call, requests.len());
+        push_argument_length(&mut call, requests.len());
         call.add_piece(requests);
-        self.append_last_slot_arg(&mut call, slot);
+        self.append_slot_range_end(&mut call, slot);
         self.in_flight += 1;
         if self.round_step == Step::Ask {
             return host.read(pause, slot, call);
@@ -73,8 +74,8 @@ impl<B: Buffer, E> Coordinator<B, E> {
         host.send(pause, slot, call);
     }
 
-    /// Appends the last slot of the range that begins at `slot`, if the transaction locks ranges.
-    pub(super) fn append_last_slot_arg(&self, call: &mut B, slot: Slot) {
+    /// If the transaction locks whole slot ranges, adds an argument to `call`: where the range from `slot` ends.
+    pub(super) fn append_slot_range_end(&self, call: &mut B, slot: Slot) {
         if let Some(ranges) = &self.slot_ranges {
             call.add_bytes(&call_of([ranges.last_of(slot).number().to_le_bytes()]));
         }
@@ -90,21 +91,21 @@ impl<B: Buffer, E> Coordinator<B, E> {
             Ok(bytes) => bytes,
             // A prepare with an unknown outcome has executed no write, so the transaction can fail with a definite timeout.
             Err(Failure::Uncertain(_)) => return self.fail_attempt(Failure::TimedOut, slot, host),
-            // Retry via the primary slot, because the rejected request was only predicted. For example, the real call
-            // may never make a write that was rejected for lack of memory.
+            // The coordinator only guessed this request, so retry and let the primary slot work out the real ones. For
+            // example, a guessed write that ran out of memory may be one that the transaction never makes.
             Err(Failure::Refused(_))
                 if self.planning_method == Method::Drafted
                     && self.group_prepare.is_none()
                     && self.can_retry(host) =>
             {
-                self.stop_local_planning();
+                self.leave_planning_to_primary();
                 self.phase = Phase::Failing(None, self.transaction.home);
                 return;
             }
             Err(Failure::Refused(_))
-                if self.reply_mode == ReplyMode::TrialRun && self.can_retry(host) =>
+                if self.large_reply_strategy == TrialRun && self.can_retry(host) =>
             {
-                return self.fall_back_to_log();
+                return self.fall_back_to_run_in_log();
             }
             Err(error) if self.round_step == Step::Ask => {
                 return self.fail_attempt(error, slot, host);
@@ -114,20 +115,20 @@ impl<B: Buffer, E> Coordinator<B, E> {
         match Answer::read(&bytes) {
             Some(Answer::Receipt(result)) => {
                 self.bytes_in_flight -= self.requests.remove(&slot).map_or(0, |it| it.len());
-                match (self.round_step, &mut self.trial_run.plan) {
+                match (self.round_step, &mut self.trial_run.commit_plan) {
                     (Step::Hold, _) => {
                         _ = self.prepare_results.insert(slot, B::share(&bytes, result));
                     }
                     _ if result.is_empty() => {}
                     (_, Some(plan)) => {
-                        plan.is_stale = true;
+                        plan.has_stale_reads = true;
                         host.note(Event::Met(slot));
                     }
                     (_, None) => self.trial_run.read_results.push((slot, result.to_vec())),
                 }
                 self.locked_slots.extend((self.round_step != Step::Ask).then_some(slot));
                 if let Some(timing) = StepTimes::from_answer(&bytes) {
-                    host.note(Event::Dated(timing.now, self.sent_at));
+                    host.note(Event::Dated(timing.now, self.steps_sent_at));
                     self.params.validity = self.params.validity.intersect(timing.validity);
                 }
                 self.send_requests(Micros(0), host);
@@ -138,7 +139,9 @@ impl<B: Buffer, E> Coordinator<B, E> {
                 self.slot_ranges.iter_mut().for_each(|ranges| ranges.cut(missing));
                 self.send_requests(Micros(0), host);
             }
-            Some(Answer::Foreign) if self.group_prepare.is_some() => self.on_reject(&bytes, host),
+            Some(Answer::Foreign) if self.group_prepare.is_some() => {
+                self.on_group_request_rejected(&bytes, host);
+            }
             Some(Answer::Draining) => {
                 self.locked_slots.insert(slot);
                 self.on_lock_conflict(slot, &bytes, host);

@@ -5,7 +5,7 @@ use sunstar_base::call::call_of;
 use sunstar_base::{Micros, Slot};
 
 use super::host::{Buffer, Host};
-use super::{Coordinator, Phase, ReplyMode};
+use super::{Coordinator, LargeReplyStrategy, Phase};
 use crate::dating::ValidityWindow;
 use crate::encoding::bytes_of;
 use crate::planted::{PlantedBug, is_planted};
@@ -13,28 +13,28 @@ use crate::rehearsal::{CommitPlan, Cue};
 use crate::step::Step;
 use crate::transaction::NO_FENCE;
 
-/// How often a trial run that holds locks renews their leases.
+/// How often a transaction renews the leases of its locks while it is still running at the gateway.
 const LEASE_RENEWAL_INTERVAL: Micros = Micros::from_millis(700);
 
 impl<B: Buffer, E> Coordinator<B, E> {
-    /// Starts the next round of the trial run at the gateway.
+    /// Sends the next round of requests for a transaction that the gateway first runs on copies of its keys.
     pub(super) fn advance_trial_run(&mut self, pause: Micros, host: &mut impl Host<B>) {
-        match self.trial_run.plan.take() {
-            Some(plan) if plan.is_stale && !plan.payloads.is_empty() => {
-                self.trial_run.plan = Some(CommitPlan { payloads: Vec::new(), ..plan });
-                return self.begin_step_round(Step::Prepare, plan.payloads, pause, host);
+        match self.trial_run.commit_plan.take() {
+            Some(plan) if plan.has_stale_reads && !plan.payloads.is_empty() => {
+                self.trial_run.commit_plan = Some(CommitPlan { payloads: Vec::new(), ..plan });
+                return self.send_step_to_slots(Step::Prepare, plan.payloads, pause, host);
             }
-            Some(plan) if !plan.is_stale => return self.commit(plan, pause, host),
-            // With all slots locked, a key can only have changed if transaction recovery released the locks.
+            Some(plan) if !plan.has_stale_reads => return self.commit(plan, pause, host),
+            // A key changed although all slots were locked. So recovery must have released the locks: take them again.
             Some(_) if self.slot_ranges.is_some() => self.locked_slots.clear(),
             _ => {}
         }
         let due = self.slots_to_lock(host);
         if !due.is_empty() {
             self.choose_primary(&[], host);
-            self.trial_run.renewed_at = host.now();
+            self.trial_run.lock_leases_renewed_at = host.now();
             let empty = due.into_iter().map(|slot| (slot, Vec::new()));
-            return self.begin_step_round(Step::Prepare, empty, pause, host);
+            return self.send_step_to_slots(Step::Prepare, empty, pause, host);
         }
         if !std::mem::replace(&mut self.trial_run.has_begun, true) {
             let mut call = B::from(self.scripts.clone());
@@ -42,28 +42,26 @@ impl<B: Buffer, E> Coordinator<B, E> {
             host.begin_rehearsal(&call, &self.transaction, self.slot_ranges.as_ref());
         }
         let results = std::mem::take(&mut self.trial_run.read_results);
+        let has_large_replies = self.large_reply_strategy == LargeReplyStrategy::TrialRun;
         match host.rehearse(results, !self.participants.is_empty()) {
-            _ if self.reply_mode == ReplyMode::TrialRun && host.has_rehearsal_failed() => {
-                self.fall_back_to_log();
-            }
+            _ if has_large_replies && host.has_rehearsal_failed() => self.fall_back_to_run_in_log(),
             Cue::Ask(bodies) => {
-                // Stale reads are safe only if validated later, and a transaction that locks all slots skips that
-                // validation.
+                // Reads may be stale as they are rechecked later, except when all slots are locked: that skips the recheck.
                 self.trial_run.allows_stale_reads = self.slot_ranges.is_none();
-                self.begin_step_round(Step::Ask, bodies, pause, host);
+                self.send_step_to_slots(Step::Ask, bodies, pause, host);
             }
             Cue::Validate(bodies) => {
                 self.trial_run.allows_stale_reads =
                     is_planted(PlantedBug::ValidatedByDeposedLeader);
-                self.begin_step_round(Step::Ask, bodies, pause, host);
+                self.send_step_to_slots(Step::Ask, bodies, pause, host);
             }
-            // A large value is uploaded into a record in its own slot, so prepare slot by slot instead of once per group.
-            Cue::Stage(..) if !self.continue_per_slot() => {}
+            // A large value must be uploaded to its key's slot, so switch from one prepare per group to one per slot.
+            Cue::Stage(..) if !self.try_stop_group_prepare() => {}
             Cue::Stage(slot, body) => {
                 self.choose_primary(&[slot], host);
-                self.begin_step_round(Step::Prepare, [(slot, body)], pause, host);
+                self.send_step_to_slots(Step::Prepare, [(slot, body)], pause, host);
             }
-            Cue::Ranges => self.restart_with_ranges(host),
+            Cue::Ranges => self.restart_locking_all_slots(host),
             Cue::Pause => {
                 (self.phase, self.in_flight) = (Phase::TrialRunYielded, 1);
                 host.send(Micros(1), self.transaction.home, B::default());
@@ -74,23 +72,28 @@ impl<B: Buffer, E> Coordinator<B, E> {
     }
 
     /// Asks the slots to free this attempt's temporary key copies. An unreachable slot frees them when the lease ends.
-    pub(super) fn release_scratch_copies(&mut self, has_committed: bool, host: &mut impl Host<B>) {
+    pub(super) fn free_temporary_key_copies(
+        &mut self,
+        has_committed: bool,
+        host: &mut impl Host<B>,
+    ) {
         for (slot, body) in host.end_rehearsal(has_committed) {
             if host.seems_down(slot) {
                 continue;
             }
             let mut call = B::from(Step::Ask.on_terms(&self.transaction, &self.params));
             call.add_bytes(&call_of([body]));
-            self.append_last_slot_arg(&mut call, slot);
+            self.append_slot_range_end(&mut call, slot);
             self.in_flight += 1;
             host.read(Micros(0), slot, call);
         }
     }
 
-    /// Returns the slots to lock or renew before the trial run continues. They include the primary slot, because only
-    /// its lock keeps recovery from aborting the transaction.
+    /// Returns the slots whose locks must be taken or renewed before the transaction continues at the gateway. This
+    /// includes the slot that decides the commit (the primary): without that lock, it is aborted as abandoned.
     fn slots_to_lock(&self, host: &impl Host<B>) -> Vec<Slot> {
-        let is_old = host.now().since(self.trial_run.renewed_at) >= LEASE_RENEWAL_INTERVAL;
+        let is_old =
+            host.now().since(self.trial_run.lock_leases_renewed_at) >= LEASE_RENEWAL_INTERVAL;
         let is_due = |slot: &Slot| is_old || !self.locked_slots.contains(slot);
         let primary = self.transaction.home;
         match &self.slot_ranges {
@@ -100,7 +103,7 @@ impl<B: Buffer, E> Coordinator<B, E> {
         }
     }
 
-    /// Picks the primary slot from `slots`, unless it is fixed, and gets its fencing token. Runs once, before locking.
+    /// Picks the slot that decides the commit, unless preset, and gets its fencing token. Runs once, before locking.
     fn choose_primary(&mut self, slots: &[Slot], host: &impl Host<B>) {
         if self.transaction.fence != NO_FENCE {
             return;
@@ -109,24 +112,24 @@ impl<B: Buffer, E> Coordinator<B, E> {
             self.transaction.home = host.choose_home(slots);
         }
         self.transaction.fence = host.fence_of(self.transaction.home);
-        self.trial_run.renewed_at = host.now();
+        self.trial_run.lock_leases_renewed_at = host.now();
     }
 
     fn prepare(&mut self, mut plan: CommitPlan, pause: Micros, host: &mut impl Host<B>) {
         let slots: Vec<_> = plan.payloads.iter().map(|&(slot, _)| slot).collect();
         self.choose_primary(&slots, host);
-        if !self.merge_plan_by_group(&mut plan, host) {
+        if !self.merge_requests_by_group(&mut plan, host) {
             return;
         }
         (self.params.timestamp, self.params.validity) = (plan.timestamp, ValidityWindow::default());
         let primary = self.transaction.home;
         let others: Vec<_> = plan.payloads.extract_if(.., |(slot, _)| *slot != primary).collect();
         plan.writers.retain(|&slot| slot != primary);
-        self.trial_run.plan = Some(plan);
+        self.trial_run.commit_plan = Some(plan);
         if others.is_empty() {
             self.advance_trial_run(pause, host);
         } else {
-            self.begin_step_round(Step::Prepare, others, pause, host);
+            self.send_step_to_slots(Step::Prepare, others, pause, host);
         }
     }
 
@@ -138,10 +141,11 @@ impl<B: Buffer, E> Coordinator<B, E> {
         self.renew_lease(host.now());
         let mut call = B::from(self.step_prefix(Step::Commit));
         let payload = plan.payloads.first().map_or(&[][..], |(_, body)| body);
-        call.add_bytes(&call_of([&bytes_of(&plan.writers)[..], &plan.commit_calls, payload]));
-        self.append_last_slot_arg(&mut call, self.transaction.home);
-        (self.phase, self.sent_at) = (Phase::TryingAtPrimary, host.now());
-        (self.trial_run.plan, self.in_flight) = (Some(plan), 1);
+        let writers = bytes_of(&plan.writers);
+        call.add_bytes(&call_of([&writers[..], &plan.calls_to_run_at_commit, payload]));
+        self.append_slot_range_end(&mut call, self.transaction.home);
+        (self.phase, self.steps_sent_at) = (Phase::TryingAtPrimary, host.now());
+        (self.trial_run.commit_plan, self.in_flight) = (Some(plan), 1);
         host.send(pause, self.transaction.home, call);
     }
 }

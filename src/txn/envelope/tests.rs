@@ -2,28 +2,34 @@
 
 use sunstar_base::call::{arguments_of, call_of};
 
-use super::StepCall::{Commit, Prepare, PrepareCommands, ReadAfter, Try};
+use super::StepCall::{
+    Commit, Prepare, PrepareCommands, ReadAfterLockRelease, ReadForTrialRun, RunUnderLock,
+    TryExecute,
+};
 use super::*;
 use crate::dating::ValidityWindow;
 
 const SLOT: Slot = Slot::new(0x1234).expect("below the count");
 const TRANSACTION: Transaction =
     Transaction { since: 1, nonce: 2, home: SLOT, fence: 3, lease_ms: 4, joins: 5 };
-const STEP_PARAMS: StepParams = StepParams {
-    ticket: 6,
-    is_woken: true,
+const SAMPLE_TXN_STEP_PARAMS: StepParams = StepParams {
+    lock_queue_ticket: 6,
+    was_blocked: true,
     is_multi_client: true,
     timestamp: 7,
-    elapsed_ms: 8,
-    timestamp_confirmed: false,
+    timestamp_age_ms: 8,
+    is_timestamp_confirmed: false,
     allows_stale_read: false,
-    validity: ValidityWindow { locked_at: 9, expiry: 10, is_dated: true },
+    validity: ValidityWindow { locked_at: 9, expiry: 10, needs_exact_time: true },
 };
-const HEADER: StepHeader =
-    StepHeader { transaction: TRANSACTION, params: Some(STEP_PARAMS), covers_group: false };
+const HEADER: StepHeader = StepHeader {
+    transaction: TRANSACTION,
+    params: Some(SAMPLE_TXN_STEP_PARAMS),
+    covers_all_slots_in_group: false,
+};
 const GET: CallArgs<'_> = &[b"GET", b"k"];
-const ENCODED_SEVEN: &[u8] = &7_u64.to_le_bytes();
-const ENCODED_EIGHT: &[u8] = &8_u64.to_le_bytes();
+const SEVEN_AS_LE_BYTES: &[u8] = &7_u64.to_le_bytes();
+const EIGHT_AS_LE_BYTES: &[u8] = &8_u64.to_le_bytes();
 const ENCODED_LAST_SLOT: &[u8] = &[0x34, 0x12];
 
 fn assert_decodes(head: Vec<u8>, rest: CallArgs<'_>, expected: Envelope<'_>) {
@@ -32,37 +38,42 @@ fn assert_decodes(head: Vec<u8>, rest: CallArgs<'_>, expected: Envelope<'_>) {
 }
 
 fn step_prefix(step: Step) -> Vec<u8> {
-    step.on_terms(&TRANSACTION, &STEP_PARAMS)
+    step.on_terms(&TRANSACTION, &SAMPLE_TXN_STEP_PARAMS)
 }
 
 #[test]
 fn every_step_round_trips() {
-    let attempt = |header, locks_primary| Try {
+    let attempt = |header, locks_primary_slot_keys| TryExecute {
         header,
-        locks_primary,
-        votes: b"r",
-        delegates: b"",
+        locks_primary_slot_keys,
+        prepare_results: b"r",
+        delegate_slots: b"",
         call: GET,
     };
-    let commit =
-        |extent| Commit { header: HEADER, written: b"w", commit_calls: b"c", body: b"b", extent };
+    let commit = |slots_to_lock| Commit {
+        header: HEADER,
+        other_written_slots: b"w",
+        calls_to_run_at_commit: b"c",
+        body: b"b",
+        slots_to_lock,
+    };
     let (range, malformed) = (CoveredSlots::Range(SLOT), CoveredSlots::Malformed);
-    let read_after = ReadAfter { awaited_locks: Some(b""), call: GET };
+    let read_after = ReadAfterLockRelease { awaited_pipeline_locks: Some(b""), call: GET };
     let without_terms = StepHeader { params: None, ..HEADER };
     let cases: [(Vec<u8>, CallArgs<'_>, StepCall<'_>); 20] = [
-        (Step::Local.head(), GET, StepCall::RunIfLocal(GET)),
-        (Step::Peek.head(), GET, StepCall::Read(GET)),
-        (Step::Stamp.head(), GET, StepCall::ReadVersion(GET)),
-        (Step::Age.head(), GET, StepCall::ReadAge(GET)),
+        (Step::Local.head(), GET, StepCall::RunIfKeysInGroup(GET)),
+        (Step::Peek.head(), GET, StepCall::ReadWithKeyVersion(GET)),
+        (Step::Stamp.head(), GET, StepCall::ReadKeyVersion(GET)),
+        (Step::Age.head(), GET, StepCall::ReadWithLastChangeIndex(GET)),
         (Step::Past.head(), &[b"", b"GET", b"k"], read_after),
-        (Step::Within.of_claim(7), GET, StepCall::RunUnderLock { nonce: Some(7), call: GET }),
-        (Step::Release.of_claim(7), &[], StepCall::UnlockPipeline(7)),
-        (Step::Claim.of_claim(7), &[b"keys"], StepCall::LockPipeline(7, b"keys")),
+        (Step::Within.of_claim(7), GET, RunUnderLock { lock_id: Some(7), call: GET }),
+        (Step::Release.of_claim(7), &[], StepCall::ReleasePipelineLock(7)),
+        (Step::Claim.of_claim(7), &[b"keys"], StepCall::AcquirePipelineLock(7, b"keys")),
         (Step::Try.of(&TRANSACTION), &[b"r", b"GET", b"k"], attempt(without_terms, false)),
         (step_prefix(Step::TryHolding), &[b"r", b"GET", b"k"], attempt(HEADER, true)),
         (step_prefix(Step::Hold), &[b"r"], PrepareCommands(HEADER, b"r", CoveredSlots::Slot)),
         (step_prefix(Step::Hold), &[b"r", ENCODED_LAST_SLOT], PrepareCommands(HEADER, b"r", range)),
-        (step_prefix(Step::Ask), &[b"b"], StepCall::TrialRead(HEADER, b"b", CoveredSlots::Slot)),
+        (step_prefix(Step::Ask), &[b"b"], ReadForTrialRun(HEADER, b"b", CoveredSlots::Slot)),
         (step_prefix(Step::Prepare), &[b"b", ENCODED_LAST_SLOT], Prepare(HEADER, b"b", range)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b"], commit(CoveredSlots::Slot)),
         (step_prefix(Step::Commit), &[b"w", b"c", b"b", b"\xff\xff"], commit(malformed)),
@@ -74,24 +85,29 @@ fn every_step_round_trips() {
     for (head, rest, step) in cases {
         assert_decodes(head, rest, Envelope::TxnStep(step));
     }
-    assert_eq!(transaction_step(&step_prefix(Step::Hold)), Some((Step::Hold, TRANSACTION)));
+    let peeked = peek_step_and_transaction(&step_prefix(Step::Hold));
+    assert_eq!(peeked, Some((Step::Hold, TRANSACTION)));
 }
 
 #[test]
 fn every_lock_table_call_round_trips() {
-    let acquire = LockCall::Acquire { nonce: 7, queue_ticket: 8, keys: b"k", repeated_keys: b"r" };
-    let watch =
-        LockCall::WaitForKeys { id: b"id", waiting_since: 7, remaining_ms: 8, command: GET };
+    let acquire =
+        LockCall::Acquire { lock_id: 7, queue_entry_id: 8, keys: b"k", repeated_keys: b"r" };
+    let watch = LockCall::WaitForKeys { id: b"id", waiting_since: 7, remaining_ms: 8, call: GET };
     let once =
         LockCall::WaitForOnceResult { id: b"id", remaining_ms: 8, token: b"t", sequence: b"1" };
     let cases: [(LockOp, CallArgs<'_>, LockCall<'_>); 7] = [
-        (LockOp::Enqueue, &[ENCODED_SEVEN, b"keys"], LockCall::QueueCommands(7, b"keys")),
-        (LockOp::QueueForLock, &[ENCODED_SEVEN, b"keys"], LockCall::QueueForLock(7, b"keys")),
-        (LockOp::LeaveQueue, &[ENCODED_SEVEN], LockCall::LeaveQueue(7)),
-        (LockOp::Lock, &[ENCODED_SEVEN, ENCODED_EIGHT, b"k", b"r"], acquire),
-        (LockOp::Watch, &[b"id", ENCODED_SEVEN, ENCODED_EIGHT, b"GET", b"k"], watch),
-        (LockOp::Watch, &[b"id", b"", ENCODED_EIGHT, b"ONCE", b"t", b"1"], once),
-        (LockOp::Unwatch, &[b"id"], LockCall::CancelWait(b"id")),
+        (
+            LockOp::QueueUntilUnlocked,
+            &[SEVEN_AS_LE_BYTES, b"keys"],
+            LockCall::QueueUntilUnlocked(7, b"keys"),
+        ),
+        (LockOp::QueueForLock, &[SEVEN_AS_LE_BYTES, b"keys"], LockCall::QueueForLock(7, b"keys")),
+        (LockOp::LeaveQueue, &[SEVEN_AS_LE_BYTES], LockCall::LeaveQueue(7)),
+        (LockOp::Acquire, &[SEVEN_AS_LE_BYTES, EIGHT_AS_LE_BYTES, b"k", b"r"], acquire),
+        (LockOp::Wait, &[b"id", SEVEN_AS_LE_BYTES, EIGHT_AS_LE_BYTES, b"GET", b"k"], watch),
+        (LockOp::Wait, &[b"id", b"", EIGHT_AS_LE_BYTES, b"ONCE", b"t", b"1"], once),
+        (LockOp::CancelWait, &[b"id"], LockCall::CancelWait(b"id")),
     ];
     for (verb, args, call) in cases {
         assert_decodes(verb.encode(args), &[], Envelope::LockRequest(call));
@@ -99,7 +115,7 @@ fn every_lock_table_call_round_trips() {
 }
 
 #[test]
-fn logged_bytes_keep_their_meaning() {
+fn encoding_of_logged_transaction_steps_is_stable() {
     let hold = b"\x05\0\0\0CROSS\x04\0\0\0HOLD\x49\0\0\0\
         \x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\x34\x12\x05\
         \x06\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x05\
@@ -109,7 +125,7 @@ fn logged_bytes_keep_their_meaning() {
     assert_decodes(hold.to_vec(), &[b"r"], Envelope::TxnStep(prepare));
 
     let leave = b"\x05\0\0\0LOCKS\x05\0\0\0LEAVE\x08\0\0\0\x07\0\0\0\0\0\0\0";
-    assert_eq!(LockOp::LeaveQueue.encode(&[ENCODED_SEVEN]), leave);
+    assert_eq!(LockOp::LeaveQueue.encode(&[SEVEN_AS_LE_BYTES]), leave);
     assert_decodes(leave.to_vec(), &[], Envelope::LockRequest(LockCall::LeaveQueue(7)));
 
     assert_decodes(b"\x04\0\0\0RUNS\x01\0\0\0f".to_vec(), GET, Envelope::WholeKeyspace(b"f", GET));
@@ -159,10 +175,16 @@ fn a_malformed_call_is_no_ordinary_command() {
 }
 
 #[test]
-fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
-    let grouped = |step: Step| step.grouped(&TRANSACTION, &STEP_PARAMS);
-    let header = StepHeader { covers_group: true, ..HEADER };
-    let attempt = Try { header, locks_primary: true, votes: b"r", delegates: b"k", call: GET };
+fn only_locking_steps_cover_a_whole_group_and_never_a_slot_range() {
+    let grouped = |step: Step| step.grouped(&TRANSACTION, &SAMPLE_TXN_STEP_PARAMS);
+    let header = StepHeader { covers_all_slots_in_group: true, ..HEADER };
+    let attempt = TryExecute {
+        header,
+        locks_primary_slot_keys: true,
+        prepare_results: b"r",
+        delegate_slots: b"k",
+        call: GET,
+    };
     let cases: [(Step, CallArgs<'_>, StepCall<'_>); 5] = [
         (Step::TryHolding, &[b"r", b"k", b"GET", b"k"], attempt),
         (Step::Hold, &[b"r"], PrepareCommands(header, b"r", CoveredSlots::Slot)),
@@ -172,21 +194,23 @@ fn only_steps_that_lock_keys_are_grouped_and_none_has_a_range() {
     ];
     for (step, rest, expected) in cases {
         assert_decodes(grouped(step), rest, Envelope::TxnStep(expected));
-        assert_eq!(transaction_step(&grouped(step)), Some((step, TRANSACTION)));
+        assert_eq!(peek_step_and_transaction(&grouped(step)), Some((step, TRANSACTION)));
     }
 }
 
 #[test]
-fn encoded_calls_are_told_apart_without_splitting_them() {
+fn encoded_call_type_is_recognized_from_its_prefix() {
     let get = call_of(GET);
     let (within, aged) =
         ([&Step::Within.of_claim(7)[..], &get].concat(), [&Step::Age.head()[..], &get].concat());
     assert_eq!([split_locked_call(&within), split_locked_call(&aged)], [Some((7, &get[..])), None]);
-    assert_eq!([strip_age_prefix(&aged), strip_age_prefix(&within)], [Some(&get[..]), None]);
+    assert_eq!(strip_cross_age_prefix(&aged), Some(&get[..]));
+    assert_eq!(strip_cross_age_prefix(&within), None);
     let local = [&Step::Local.head()[..], &get].concat();
-    assert_eq!([strip_local_prefix(&local), strip_local_prefix(&aged)], [Some(&get[..]), None]);
+    assert_eq!(strip_cross_local_prefix(&local), Some(&get[..]));
+    assert_eq!(strip_cross_local_prefix(&aged), None);
 
-    let provisional = StepParams { allows_stale_read: true, ..STEP_PARAMS };
+    let provisional = StepParams { allows_stale_read: true, ..SAMPLE_TXN_STEP_PARAMS };
     assert!(allows_stale_read(&Step::Ask.on_terms(&TRANSACTION, &provisional)));
     let others =
         [step_prefix(Step::Ask), Step::Hold.on_terms(&TRANSACTION, &provisional), aged, get];

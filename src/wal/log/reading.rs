@@ -4,7 +4,7 @@ use sunstar_base::{GroupId, Index};
 
 use super::Log;
 use crate::BatchNumber;
-use crate::read_span::ReadSpan;
+use crate::read_span::SegmentReadRange;
 
 impl Log {
     /// The first entry of `group` that can be read back, if any can.
@@ -14,8 +14,8 @@ impl Log {
 
     /// Returns roughly how many log bytes, including other groups' records, must be read to send the entries of `group`
     /// from `from` on. Returns `None` if those entries are no longer stored.
-    pub fn bytes_from_entry(&self, group: GroupId, from: Index) -> Option<u64> {
-        self.index.bytes_from_entry(group, from)
+    pub fn log_bytes_since_entry(&self, group: GroupId, from: Index) -> Option<u64> {
+        self.index.log_bytes_since_entry(group, from)
     }
 
     /// Returns the span to read for the durable entries of `group` from `from` on: about `bytes_max` at most, but at
@@ -26,12 +26,12 @@ impl Log {
         group: GroupId,
         from: Index,
         bytes_max: usize,
-    ) -> Option<ReadSpan> {
+    ) -> Option<SegmentReadRange> {
         let span =
             self.index.locate_entries(group, from, self.write_window.durable_upto(), bytes_max)?;
         let (last, durable) = (span.last_batch(), self.write_window.durable_upto());
         assert!(last <= durable, "reads batch {last}, durable up to {durable}");
-        self.index.adjust_read_count(span.segment, 1);
+        self.index.adjust_reads_in_flight(span.segment, 1);
         Some(span)
     }
 
@@ -41,10 +41,10 @@ impl Log {
         &mut self,
         wanted: &[(GroupId, Index)],
         bytes_max: usize,
-    ) -> Option<ReadSpan> {
-        let span =
-            self.index.locate_for_groups(wanted, self.write_window.durable_upto(), bytes_max)?;
-        self.index.adjust_read_count(span.segment, 1);
+    ) -> Option<SegmentReadRange> {
+        let durable = self.write_window.durable_upto();
+        let span = self.index.locate_entries_of_groups(wanted, durable, bytes_max)?;
+        self.index.adjust_reads_in_flight(span.segment, 1);
         Some(span)
     }
 
@@ -59,25 +59,29 @@ impl Log {
         self.index.retained_segments()
     }
 
-    /// Returns a span of entries, from batch `from` on, to rewrite ([`Self::stage_entry_copy`]) so that the oldest segment is
-    /// freed. The span is about `bytes_max` at most. Returns `None` if there are no such entries. Pins the segment
-    /// until [`Self::end_read`].
-    pub fn begin_rewrite_read(&mut self, from: BatchNumber, bytes_max: usize) -> Option<ReadSpan> {
+    /// Starts reading the oldest segment's live entries, so that they can be copied to the log's end
+    /// ([`Self::stage_entry_copy`]) and the segment freed. Returns up to about `bytes_max` of them from batch `from`
+    /// on, or `None` if there are none. The segment is kept until [`Self::end_read`].
+    pub fn begin_rewrite_read(
+        &mut self,
+        from: BatchNumber,
+        bytes_max: usize,
+    ) -> Option<SegmentReadRange> {
         let oldest = self.oldest_segment()?;
-        let span = self.index.locate_rewrites(from, bytes_max)?;
+        let span = self.index.locate_entries_to_rewrite(from, bytes_max)?;
         // Even the oldest segment may still have writes in flight, because writes to two segments can overlap.
         if span.last_batch() > self.write_window.durable_upto() {
             return None;
         }
         // `end_read` decrements the read count of the span's segment, so the same segment must be incremented here.
         assert_eq!(span.segment, oldest, "a rewrite reads another segment than it holds");
-        self.index.adjust_read_count(oldest, 1);
+        self.index.adjust_reads_in_flight(oldest, 1);
         Some(span)
     }
 
     /// Unpins the segment of a finished read, whether or not the read succeeded.
-    pub fn end_read(&mut self, span: &ReadSpan) {
-        self.index.adjust_read_count(span.segment, -1);
+    pub fn end_read(&mut self, span: &SegmentReadRange) {
+        self.index.adjust_reads_in_flight(span.segment, -1);
         self.release_segments();
     }
 }

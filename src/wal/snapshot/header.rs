@@ -32,12 +32,12 @@ pub struct SnapshotHeader {
     pub voters_next: Vec<NodeId>,
     /// For each member that has one recorded, the ID of its accepted data directory, which changes on reformatting.
     pub incarnations: Vec<(NodeId, Incarnation)>,
-    /// For a multi-lane group, how far the snapshot covers each lane's log. Opaque here; empty for a single lane.
+    /// How far the snapshot covers each Raft log (lane) of a multi-leader group. Opaque here; empty for other groups.
     pub lane_positions: Vec<u8>,
 }
 
 pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
-    // Check the limit when writing, because the log is trimmed long before a reader would reject the snapshot.
+    // Check the size now. By the time a reader rejected the snapshot, the log entries that it replaces would be gone.
     let cut_bytes = header.lane_positions.len();
     assert!(cut_bytes <= LANE_POSITIONS_BYTES_MAX, "a cut of {cut_bytes} bytes");
     let members = [&header.voters, &header.old_voters, &header.learners, &header.voters_next];
@@ -62,7 +62,7 @@ pub(super) fn encode_header(header: &SnapshotHeader) -> Vec<u8> {
         put_at(&mut bytes, HEADER_BYTES + position * ALIGNMENT, &node.0.to_le_bytes());
     }
     let known = u16::try_from(header.incarnations.len()).expect("a group has few members");
-    put_at(&mut bytes, AT_INCARNATIONS, &known.to_le_bytes());
+    put_at(&mut bytes, AT_INCARNATION_COUNT, &known.to_le_bytes());
     for (position, (node, incarnation)) in header.incarnations.iter().enumerate() {
         let at = HEADER_BYTES + (count + 2 * position) * ALIGNMENT;
         put_at(&mut bytes, at, &node.0.to_le_bytes());
@@ -92,7 +92,7 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
     }
     let counts = AT_MEMBER_COUNTS.map(|at| usize::from(u16_at(fixed, at)));
     let (members, known) =
-        (counts.iter().sum::<usize>(), usize::from(u16_at(fixed, AT_INCARNATIONS)));
+        (counts.iter().sum::<usize>(), usize::from(u16_at(fixed, AT_INCARNATION_COUNT)));
     let nodes_end = HEADER_BYTES + (members + 2 * known) * ALIGNMENT;
     let cut = if found == VERSION { 0..0 } else { lane_positions_range(bytes, nodes_end)? };
     let end = cut.end.next_multiple_of(ALIGNMENT).max(nodes_end);
@@ -128,22 +128,22 @@ pub(super) fn decode_header(bytes: &[u8]) -> Result<(SnapshotHeader, usize), Sna
     Ok((header, end))
 }
 
-/// Returns the byte range of the encoded lane positions, which follow the member lists and a length field.
+/// Returns where the header stores a multi-leader group's log positions: after the member lists and a length.
 fn lane_positions_range(bytes: &[u8], nodes_end: usize) -> Result<Range<usize>, SnapshotError> {
     let begins = nodes_end + ALIGNMENT;
     let length = bytes.get(nodes_end..begins).ok_or(SnapshotError::Truncated { offset: 0 })?;
-    let length = usize::try_from(u64_at(length, 0))
-        .ok()
-        .filter(|&length| length <= LANE_POSITIONS_BYTES_MAX);
+    let length = usize::try_from(u64_at(length, 0)).ok();
+    let length = length.filter(|&length| length <= LANE_POSITIONS_BYTES_MAX);
     Ok(begins..begins + length.ok_or(SnapshotError::Damaged { offset: 0 })?)
 }
 
 const MAGIC: &[u8; 8] = b"SUNSTSNP";
-/// The format version for a group with one lane.
+/// The snapshot format version for an ordinary group, which has a single Raft log.
 const VERSION: u32 = 1;
 /// The format version for a multi-lane group, which adds each lane's log position after the member lists.
 const VERSION_MULTI_LANE: u32 = 2;
-/// A generous limit for the encoded lane positions, so that a corrupt length is not taken for incomplete input.
+/// A generous size limit for a multi-leader group's encoded log positions. Without it, a corrupt length would make the
+/// parser wait for more input.
 const LANE_POSITIONS_BYTES_MAX: usize = 16 << 20;
 
 const AT_MAGIC: usize = 0;
@@ -160,5 +160,5 @@ const AT_TIMESTAMP: usize = 56;
 const AT_GROUP: usize = 64;
 const AT_CORE: usize = 68;
 const AT_MEMBER_COUNTS: [usize; 4] = [70, 72, 74, 76];
-const AT_INCARNATIONS: usize = 78;
+const AT_INCARNATION_COUNT: usize = 78;
 pub(super) const HEADER_BYTES: usize = 80;

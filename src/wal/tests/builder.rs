@@ -32,12 +32,13 @@ fn sample_groups() -> RecoveredGroups {
     let entries = |range: std::ops::RangeInclusive<u64>, bytes| {
         range.map(|index| make_entry(index, bytes)).collect::<Vec<_>>()
     };
-    let forgotten = LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) };
-    let found = |hard_state, last_reset, retired: bool, entries| RecoveredGroup {
+    let forgotten =
+        LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after_index: Index(u64::MAX) };
+    let found = |hard_state, last_reset, is_retired: bool, entries| RecoveredGroup {
         hard_state,
         last_reset,
-        data_loss: retired.then_some(forgotten),
-        retired,
+        data_loss: is_retired.then_some(forgotten),
+        is_retired,
         entries,
         ..RecoveredGroup::default()
     };
@@ -104,8 +105,8 @@ fn damage_anywhere_in_a_rebuilt_log_is_reported() {
 #[test]
 fn the_longest_entry_fits_the_smallest_segment_beside_very_many_groups() {
     let config = test_config(SEGMENT_BYTES_MIN / BLOCK as u64);
-    // Each segment repeats three records for a group that left the node: hard state, retirement and `LossRecord`.
-    let left = sample_groups().into_values().find(|found| found.retired).unwrap();
+    // Use groups that left the node: each adds three records (hard state, retirement, `LossRecord`) to every segment.
+    let left = sample_groups().into_values().find(|found| found.is_retired).unwrap();
     let mut groups: RecoveredGroups =
         (0..100_000).map(|number| (GroupId(number), left.clone())).collect();
     let entries = vec![make_entry(1, PEER_FRAME_BODY_MAX), make_entry(2, PEER_FRAME_BODY_MAX)];

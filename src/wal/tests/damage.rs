@@ -3,14 +3,14 @@
 use sunstar_base::checksum::crc32c;
 
 use super::inspect::view_log;
-use super::scenario::{G1, G2, TestLog, indices, make_entry};
+use super::scenario::{G1, G2, TestLog, entry_indices, make_entry};
 use super::*;
 use crate::DamagedRange;
 use crate::batch::{self, Batch, BatchHeader};
 
 /// Returns the indices of the group's surviving entries, and the kind of data that it lost.
-fn kept(group: &RecoveredGroup) -> (Vec<u64>, Option<u8>) {
-    (indices(group), group.loss_kind())
+fn indexes_and_loss(group: &RecoveredGroup) -> (Vec<u64>, Option<u8>) {
+    (entry_indices(group), group.loss_kind())
 }
 
 /// Returns the offset of a batch in the first segment, if each batch takes one block.
@@ -36,13 +36,14 @@ fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
     assert!(wal.log.needs_closing_batch());
     wal.segment_file(segment)[payload_at] ^= 1;
     let recovered = wal.recover();
-    assert_eq!(indices(&recovered.groups[&G1]), [1]);
-    assert!(recovered.has_unknown_loss, "one byte is wrong: the write was finished");
+    assert_eq!(entry_indices(&recovered.groups[&G1]), [1]);
+    assert!(recovered.has_lost_unknown_batches, "one byte is wrong: the write was finished");
     for at in 0..40 {
         wal.segment_file(segment)[offset + at] ^= 0x5A;
     }
     let recovered = wal.recover();
-    assert_eq!((indices(&recovered.groups[&G1]), recovered.has_unknown_loss), (vec![1], false));
+    assert_eq!(entry_indices(&recovered.groups[&G1]), [1]);
+    assert!(!recovered.has_lost_unknown_batches);
     for at in 0..40 {
         wal.segment_file(segment)[offset + at] ^= 0x5A;
     }
@@ -58,7 +59,7 @@ fn a_closing_batch_distinguishes_damage_from_a_torn_write() {
         DamagedRange { segment, offset, first_batch: last_batch, last_batch, lost_entries };
     let recovered = wal.recover();
     assert_eq!(recovered.damage, [damage]);
-    assert_eq!(kept(&recovered.groups[&G1]), (vec![1], Some(LossRecord::LOST_ENTRIES)));
+    assert_eq!(indexes_and_loss(&recovered.groups[&G1]), (vec![1], Some(LossRecord::LOST_ENTRIES)));
 }
 
 /// A recycled segment still holds the batches of its earlier use, with sound checksums.
@@ -70,7 +71,7 @@ fn a_batch_with_another_salt_is_not_read() {
     assert!(Batch::parse(&bytes, 8).is_none());
 }
 
-/// The last two batches were in flight together, so neither records that the other is durable.
+/// The last two batches are written concurrently, so no later header proves that the damaged one was durable.
 #[test]
 fn a_damaged_final_preamble_is_not_a_torn_write() {
     for at in [BLOCK, BLOCK + 24, BLOCK + 62] {
@@ -79,13 +80,13 @@ fn a_damaged_final_preamble_is_not_a_torn_write() {
         while wal.log.live_segments() < 2 {
             wal.perform_writes();
             index += 1;
-            wal.seal_entry(G1, index, &[1; 3000]);
+            wal.seal_batch_of_one_entry(G1, index, &[1; 3000]);
         }
         wal.perform_writes();
         let newest = wal.log.head_segment().expect("just begun");
         wal.segment_file(newest)[at] ^= 1;
         let recovered = wal.recover();
-        assert!(recovered.has_unknown_loss, "byte {at}: {:?}", recovered.damage);
+        assert!(recovered.has_lost_unknown_batches, "byte {at}: {:?}", recovered.damage);
         let [damage] = &recovered.damage[..] else { panic!("{:?}", recovered.damage) };
         assert_eq!((damage.segment, damage.offset), (newest, BLOCK as u64));
     }
@@ -104,21 +105,21 @@ fn a_damaged_log_is_repaired_by_appending() {
     wal.write_closing_batch();
     damage_header(&mut wal, lost);
     let found = wal.restart();
-    assert_eq!(kept(&found[&G1]), (vec![1], Some(LossRecord::LOST_VOTES)));
-    assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(indexes_and_loss(&found[&G1]), (vec![1], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(indexes_and_loss(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
 
-    wal.stage_lost_votes(G1, Index(1));
-    wal.stage_lost_votes(G2, Index(1));
+    wal.stage_vote_loss_record(G1, Index(1));
+    wal.stage_vote_loss_record(G2, Index(1));
     wal.append(G1, 2, b"two");
     let found = wal.restart();
-    assert_eq!(kept(&found[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
-    assert_eq!(kept(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(indexes_and_loss(&found[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(indexes_and_loss(&found[&G2]), (vec![1], Some(LossRecord::LOST_VOTES)));
     wal.append(G2, 2, b"another");
     wal.log.stage_loss_repaired(G1);
     wal.append(G1, 3, b"three");
     let found = wal.restart();
-    assert_eq!(kept(&found[&G1]), (vec![1, 2, 3], None));
-    assert_eq!(kept(&found[&G2]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
+    assert_eq!(indexes_and_loss(&found[&G1]), (vec![1, 2, 3], None));
+    assert_eq!(indexes_and_loss(&found[&G2]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
 }
 
 /// The log must never start with a segment whose first batch is known to be damaged.
@@ -134,7 +135,7 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
         let found = wal.restart();
         let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
         assert!(last < second_begins && found[&G1].loss_kind().is_some());
-        wal.stage_lost_votes(G1, last);
+        wal.stage_vote_loss_record(G1, last);
         wal.append_each(G1, last.0 + 1..=third_begins.0 + 20, &[1; 3000]);
         wal.log.stage_loss_repaired(G1);
         wal.log.trim(G1, last);
@@ -150,28 +151,29 @@ fn a_damaged_preamble_is_released_with_the_previous_segment() {
     }
 }
 
-/// A `LossRecord` covers only the losses known when it was written. Earlier batches can still be damaged later.
+/// A logged data loss (`LossRecord`) must not hide new damage to the batches that were written before it.
 #[test]
 fn a_data_loss_record_does_not_cover_later_damage() {
     let mut wal = TestLog::new(32);
     let mut batches: Vec<_> = (1..=3).map(|index| wal.append(G1, index, b"first")).collect();
     wal.write_closing_batch();
     damage_header(&mut wal, batches[2]);
-    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
-    wal.stage_lost_votes(G1, Index(2));
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1, 2]);
+    wal.stage_vote_loss_record(G1, Index(2));
     batches.push(wal.append(G1, 3, b"again"));
     wal.log.stage_loss_repaired(G1);
     wal.append(G1, 4, b"next");
     wal.write_closing_batch();
-    assert_eq!(kept(&wal.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
+    assert_eq!(indexes_and_loss(&wal.recover().groups[&G1]), (vec![1, 2, 3, 4], None));
 
     damage_header(&mut wal, batches[1]);
     let found = wal.restart();
     let expected = (vec![1], Some(LossRecord::LOST_VOTES));
-    assert_eq!(kept(&found[&G1]), expected, "its entry 2 was there then");
-    wal.stage_lost_votes(G1, Index(1));
+    assert_eq!(indexes_and_loss(&found[&G1]), expected, "its entry 2 was there then");
+    wal.stage_vote_loss_record(G1, Index(1));
     wal.append(G1, 2, b"again");
-    assert_eq!(kept(&wal.recover().groups[&G1]), (vec![1, 2], Some(LossRecord::LOST_VOTES)));
+    let expected = (vec![1, 2], Some(LossRecord::LOST_VOTES));
+    assert_eq!(indexes_and_loss(&wal.recover().groups[&G1]), expected);
 }
 
 /// A group's reset record is lost, but the next segment repeats it. Entries from before the reset must stay dropped,
@@ -186,11 +188,11 @@ fn a_lost_reset_is_restored_from_the_next_preamble() {
     wal.fill_segments(&mut 0, 2);
     wal.write_closing_batch();
     damage_header(&mut wal, restart);
-    let kept = |group: &RecoveredGroup| (group.last_reset, indices(group), group.loss_kind());
+    let kept = |group: &RecoveredGroup| (group.last_reset, entry_indices(group), group.loss_kind());
     let found = wal.restart();
     assert_eq!(kept(&found[&G2]), (Some(mark), vec![], Some(LossRecord::LOST_VOTES)));
 
-    wal.stage_lost_votes(G2, Index(70));
+    wal.stage_vote_loss_record(G2, Index(70));
     wal.append(G2, 71, b"again");
     wal.log.stage_loss_repaired(G2);
     wal.append(G2, 72, b"next");
@@ -198,7 +200,7 @@ fn a_lost_reset_is_restored_from_the_next_preamble() {
     assert_eq!(kept(&wal.recover().groups[&G2]), (Some(mark), vec![71, 72], None));
 }
 
-/// A group left the node and the record of its return is lost. The next segment's preamble shows that it is back.
+/// A group leaves the node and returns, but that record is damaged. The next segment's first batch still lists it.
 #[test]
 fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     let mut wal = TestLog::new(16);
@@ -211,7 +213,7 @@ fn a_returned_group_is_active_even_if_its_reset_is_lost() {
     wal.write_closing_batch();
     damage_header(&mut wal, back);
     let group = &wal.recover().groups[&G2];
-    let kept = (group.retired, group.last_reset, indices(group), group.loss_kind());
+    let kept = (group.is_retired, group.last_reset, entry_indices(group), group.loss_kind());
     let initial_reset = Some(SnapshotPosition::default());
     assert_eq!(kept, (false, initial_reset, vec![], Some(LossRecord::LOST_VOTES)));
 }
@@ -229,7 +231,7 @@ fn a_repair_survives_the_release_of_a_damaged_segment() {
     let found = wal.restart();
     let last = found[&G1].entries.last().map_or(Index::ZERO, |entry| entry.index);
     assert!(last > Index::ZERO && found[&G1].loss_kind().is_some());
-    wal.stage_lost_votes(G1, last);
+    wal.stage_vote_loss_record(G1, last);
     wal.append_each(G1, last.0 + 1..last.0 + 30, b"again");
     wal.log.stage_loss_repaired(G1);
     wal.append(G1, last.0 + 30, b"certain");
@@ -252,8 +254,8 @@ fn a_discarded_damaged_batch_is_not_revived() {
     let discarded = wal.append(G1, 3, b"last");
     wal.segment_file(SegmentId(0))[batch_offset(discarded) + 64 + 40] ^= 1;
     let found = wal.restart();
-    assert_eq!(indices(&found[&G1]), [1, 2]);
-    wal.stage_lost_votes(G1, Index(2));
+    assert_eq!(entry_indices(&found[&G1]), [1, 2]);
+    wal.stage_vote_loss_record(G1, Index(2));
     wal.append(G1, 3, b"again");
     wal.append(G1, 4, b"next");
     wal.write_closing_batch();
@@ -269,7 +271,7 @@ fn a_discarded_damaged_batch_is_not_revived() {
 #[test]
 fn a_data_loss_record_outlives_its_segment() {
     let mut wal = TestLog::new(16);
-    wal.stage_lost_votes(G1, Index(0));
+    wal.stage_vote_loss_record(G1, Index(0));
     wal.append_and_trim(G2, 1..60, 0);
     assert_eq!(wal.restart()[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
 }
@@ -314,7 +316,7 @@ fn every_damaged_byte_is_detected_or_harmless() {
     assert!(found + repaired > 7 * 800 && repaired > 5 * 800, "{found}, {repaired}");
 }
 
-/// Recovers group `G2` while the payload of the batch of rewritten entries, `copies`, is temporarily corrupted.
+/// Corrupts batch `copies`, which holds entries copied from an older segment, recovers `G2`, and undoes the damage.
 fn with_damaged_copies(wal: &mut TestLog, copies: BatchNumber) -> RecoveredGroup {
     let view = view_log(&wal.disk);
     let (segment, batch) =
@@ -328,7 +330,7 @@ fn with_damaged_copies(wal: &mut TestLog, copies: BatchNumber) -> RecoveredGroup
     recovered.groups[&G2].clone()
 }
 
-/// A damaged copy loses an entry only if the original is gone and the group has not dropped the entry.
+/// Damage to an entry's rewritten copy loses data only if the original is gone and the group still needs the entry.
 #[test]
 fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     let mut wal = TestLog::new(16);
@@ -345,7 +347,7 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     let second_begins = wal.fill_segments(&mut index, 2);
     let first = copies(&mut wal);
     let found = with_damaged_copies(&mut wal, first);
-    assert_eq!(kept(&found), (vec![1, 2, 3], None), "the originals are there");
+    assert_eq!(indexes_and_loss(&found), (vec![1, 2, 3], None), "the originals are there");
 
     // Release the segment with the original entries, then copy the entries forward a second time.
     wal.fill_segments(&mut index, 3);
@@ -353,18 +355,19 @@ fn a_damaged_copy_loses_an_entry_only_without_the_original() {
     assert_eq!(wal.log.live_segments(), 2);
     wal.fill_segments(&mut index, 3);
     let found = with_damaged_copies(&mut wal, first);
-    assert_eq!(kept(&found), (vec![], Some(LossRecord::LOST_ENTRIES)), "nothing else holds them");
+    let expected = (vec![], Some(LossRecord::LOST_ENTRIES));
+    assert_eq!(indexes_and_loss(&found), expected, "nothing else holds them");
     let second = copies(&mut wal);
     let found = with_damaged_copies(&mut wal, second);
-    assert_eq!(kept(&found), (vec![1, 2, 3], None), "the first copies are there");
+    assert_eq!(indexes_and_loss(&found), (vec![1, 2, 3], None), "the first copies are there");
     let found = with_damaged_copies(&mut wal, first);
-    assert_eq!(kept(&found), (vec![1, 2, 3], None), "the second ones are there");
+    assert_eq!(indexes_and_loss(&found), (vec![1, 2, 3], None), "the second ones are there");
 
     wal.log.stage_reset(G2, SnapshotPosition { index: Index(7), term: Term(1) });
     wal.append(G2, 8, b"next");
     let stale = copies(&mut wal);
     let found = with_damaged_copies(&mut wal, stale);
-    assert_eq!(kept(&found), (vec![8], None), "they counted for nothing");
+    assert_eq!(indexes_and_loss(&found), (vec![8], None), "they counted for nothing");
 }
 
 /// An invalid batch with valid checksums comes from a faulty process. Recovery reports it and does not replay it.
@@ -387,7 +390,7 @@ fn a_batch_number_outside_its_segment_is_rejected() {
 
 /// If a segment header is also written to another file, the two files cannot be told apart.
 #[test]
-fn one_header_in_two_files_is_refused() {
+fn two_segment_files_with_the_same_header_fail_recovery() {
     let mut wal = TestLog::new(16);
     wal.fill_segments(&mut 0, 2);
     let header = wal.segment_file(SegmentId(0))[..BLOCK].to_vec();

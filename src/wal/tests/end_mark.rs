@@ -3,12 +3,12 @@
 use sunstar_base::checksum::crc32c;
 use sunstar_base::{CoreId, Time};
 
-use super::scenario::{G1, TestLog, indices};
+use super::scenario::{G1, TestLog, entry_indices};
 use super::*;
 use crate::{EndMark, EndMarkFault};
 
 fn write_end_mark(wal: &mut TestLog) {
-    wal.disk.write_end_mark(wal.config, wal.log.durable_data_batch());
+    wal.disk.write_end_mark(wal.config, wal.log.last_durable_data_batch());
 }
 
 /// Returns a log and its last index. It has a vote, entries up to the fourth batch of `segment-1`, and an end mark file
@@ -27,8 +27,8 @@ fn log_with_end_mark() -> (TestLog, u64) {
 fn begin_repair(wal: &mut TestLog) -> u64 {
     let found = wal.restart();
     assert_eq!(found[&G1].loss_kind(), Some(LossRecord::LOST_VOTES));
-    let left = indices(&found[&G1]).len() as u64;
-    wal.stage_lost_votes(G1, Index(left));
+    let left = entry_indices(&found[&G1]).len() as u64;
+    wal.stage_vote_loss_record(G1, Index(left));
     wal.seal_batch();
     left
 }
@@ -41,7 +41,8 @@ fn assert_is_repaired(wal: &mut TestLog, last: u64) {
     wal.append(G1, last + 1, b"certain");
     write_end_mark(wal);
     let found = wal.restart();
-    assert_eq!((indices(&found[&G1]), found[&G1].loss_kind()), ((1..=last + 1).collect(), None));
+    assert_eq!(entry_indices(&found[&G1]), (1..=last + 1).collect::<Vec<_>>());
+    assert_eq!(found[&G1].loss_kind(), None);
 }
 
 #[test]
@@ -114,26 +115,30 @@ fn a_damaged_or_foreign_slot_is_ignored_and_replaced() {
     disk.write_end_mark(config, BatchNumber(9));
     let read = |config, file: &[u8]| {
         let mark = EndMark::read(config, file);
-        (mark.durable_batch().0, mark.fault())
+        (mark.durable_batch().0, mark.ignored_copy_reason())
     };
     for at in 0..40 {
         let mut disk = disk.clone();
-        disk.end_mark[at] ^= 0x10;
-        assert_eq!(read(config, &disk.end_mark), (5, Some(EndMarkFault::Damaged)), "byte {at}");
-        assert_eq!(read(config, &disk.end_mark[..at]).0, 0);
+        disk.end_mark_file[at] ^= 0x10;
+        assert_eq!(
+            read(config, &disk.end_mark_file),
+            (5, Some(EndMarkFault::Damaged)),
+            "byte {at}"
+        );
+        assert_eq!(read(config, &disk.end_mark_file[..at]).0, 0);
         disk.write_end_mark(config, BatchNumber(2));
-        assert_eq!(read(config, &disk.end_mark), (5, None));
+        assert_eq!(read(config, &disk.end_mark_file), (5, None));
     }
     let mut other = config;
     other.owner.core = CoreId(0);
-    assert_eq!(read(other, &disk.end_mark), (0, Some(EndMarkFault::ForeignLog)));
+    assert_eq!(read(other, &disk.end_mark_file), (0, Some(EndMarkFault::ForeignLog)));
 
     let slot = |version: u32| {
         let fields = [3, 0x0001_0000_0000_5EED, 9].map(u64::to_le_bytes).concat();
         let checked = [&version.to_le_bytes()[..], &fields].concat();
         [&b"SUNSTEND"[..], &crc32c(&checked).to_le_bytes(), &checked].concat()
     };
-    assert_eq!(disk.end_mark[..40], slot(1), "the table in the schema");
+    assert_eq!(disk.end_mark_file[..40], slot(1), "the table in the schema");
     assert_eq!(read(config, &slot(2)), (0, Some(EndMarkFault::UnknownVersion(2))));
 }
 
@@ -143,8 +148,9 @@ fn the_mark_is_written_once_a_period_and_only_while_the_log_grows() {
     let mut writes = Vec::new();
     for millis in (0..5_000).step_by(10) {
         let (now, end) = (Time(millis * 1_000), BatchNumber(millis.min(1_000)));
-        if let Some(write) = mark.poll(now, end) {
-            assert_eq!(mark.poll(now + EndMark::WRITE_INTERVAL, end), None, "one is in flight");
+        if let Some(write) = mark.next_write_if_due(now, end) {
+            let later = now + EndMark::WRITE_INTERVAL;
+            assert_eq!(mark.next_write_if_due(later, end), None, "one is in flight");
             writes.push((millis, write.offset));
             if millis == 1_200 {
                 mark.write_failed();

@@ -38,7 +38,7 @@ fn every_batch_and_record_is_shown() {
     let view = view_log(&sample_disk());
     assert_eq!((view.log_start(), view.durable_upto()), (BatchNumber(1), BatchNumber(3)));
     let header = view.segments[0].header.clone().expect("readable").expect("used");
-    assert_eq!((header.first_batch, header.process_run), (BatchNumber(1), 1));
+    assert_eq!((header.first_batch, header.restart_count), (BatchNumber(1), 1));
     let batches: Vec<_> = view.batches().map(|(_, batch)| batch).collect();
     assert_eq!(batches.iter().map(|batch| batch.number.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
     assert!(batches.iter().all(|batch| batch.payload_is_intact && view.has_previous_batch(batch)));

@@ -7,7 +7,7 @@ use fastrand::Rng;
 
 use super::builder::build_log;
 use super::*;
-use crate::ReadSpan;
+use crate::SegmentReadRange;
 use crate::record::{GroupRecord, Record};
 
 const GROUP_COUNT: u32 = 4;
@@ -21,7 +21,7 @@ type Entries = BTreeMap<Index, EntryRecord>;
 struct ExpectedGroup {
     hard_state: Option<HardStateRecord>,
     last_reset: Option<SnapshotPosition>,
-    retired: bool,
+    has_left_node: bool,
     /// Whether the group has ever left the node, which drops its acknowledged entries.
     has_lost_entries: bool,
     entries: Entries,
@@ -39,12 +39,12 @@ impl ExpectedGroup {
             }
             Record::Reset(mark) => {
                 self.last_reset = Some(*mark);
-                self.retired = false;
+                self.has_left_node = false;
                 self.entries.clear();
             }
             Record::GroupRetired => {
                 self.last_reset = None;
-                (self.retired, self.has_lost_entries) = (true, true);
+                (self.has_left_node, self.has_lost_entries) = (true, true);
                 self.entries.clear();
             }
             Record::EntryCopy(_) => {}
@@ -99,9 +99,9 @@ impl ModelTest {
     }
 
     /// Runs `steps` random operations on a new log, and makes all its records durable.
-    fn run_and_flush(seed: u64, steps: usize) -> Self {
+    fn from_random_flushed_log(seed: u64, steps: usize) -> Self {
         let mut world = Self::new(seed);
-        (0..steps).for_each(|_| world.step());
+        (0..steps).for_each(|_| world.run_random_operation());
         world.flush_all();
         world
     }
@@ -111,16 +111,16 @@ impl ModelTest {
         assert!(self.disk.files.len() <= FILES_MAX, "segments are not recycled");
     }
 
-    fn step(&mut self) {
+    fn run_random_operation(&mut self) {
         match self.rng.u32(0..100) {
             0..45 => self.stage_entries(),
             45..50 => self.stage_hard_state(),
-            50..52 => self.stage_reset(),
-            52..53 => self.stage_retirement(),
+            50..52 => self.install_random_snapshot(),
+            52..53 => self.stage_group_removal(),
             53..70 => self.seal_batch(),
             70..85 => self.complete_one_write(),
             85..88 => self.complete_all_writes(),
-            88..90 => self.seal_idle(),
+            88..90 => self.seal_closing_batch(),
             90..93 => self.trim(),
             93..95 => self.rewrite_oldest_entries(),
             95..97 => self.check_read_back(),
@@ -137,7 +137,7 @@ impl ModelTest {
         self.snapshot_indices.get(&group).copied().unwrap_or_default()
     }
 
-    fn stage(&mut self, group: GroupId, record: Record) {
+    fn stage_record(&mut self, group: GroupId, record: Record) {
         self.latest_state.entry(group).or_default().apply(&record);
         match record.clone() {
             Record::HardState(state) => self.log.stage_hard_state(group, state),
@@ -154,7 +154,7 @@ impl ModelTest {
 
     fn stage_entries(&mut self) {
         let group = self.any_group();
-        if self.latest_state.get(&group).is_some_and(|latest| latest.retired) {
+        if self.latest_state.get(&group).is_some_and(|latest| latest.has_left_node) {
             self.install_snapshot(group, self.snapshot_index(group).next());
         }
         let last = self.latest_state.get(&group).map_or(Index::ZERO, ExpectedGroup::last_index);
@@ -163,7 +163,7 @@ impl ModelTest {
         let first = if replaces { self.rng.u64(floor..=last.0) } else { last.next().0 };
         for index in first..first + self.rng.u64(1..4) {
             let entry = self.random_entry(Index(index));
-            self.stage(group, Record::Entry(entry));
+            self.stage_record(group, Record::Entry(entry));
         }
     }
 
@@ -181,18 +181,18 @@ impl ModelTest {
         let vote = self.rng.bool().then(|| NodeId(self.rng.u64(1..=3)));
         let state = HardStateRecord { term: Term(self.entry_counter), vote };
         let group = self.any_group();
-        self.stage(group, Record::HardState(state));
+        self.stage_record(group, Record::HardState(state));
     }
 
-    fn stage_reset(&mut self) {
+    fn install_random_snapshot(&mut self) {
         let group = self.any_group();
         let ahead = Index(self.snapshot_index(group).0 + self.rng.u64(1..20));
         self.install_snapshot(group, ahead);
     }
 
-    fn stage_retirement(&mut self) {
+    fn stage_group_removal(&mut self) {
         let group = self.any_group();
-        self.stage(group, Record::GroupRetired);
+        self.stage_record(group, Record::GroupRetired);
     }
 
     /// Simulates installing a durable snapshot at `index`, which resets the group's log.
@@ -200,17 +200,15 @@ impl ModelTest {
         self.entry_counter += 1;
         self.snapshot_indices.insert(group, index);
         self.log.trim(group, index);
-        self.stage(
-            group,
-            Record::Reset(SnapshotPosition { index, term: Term(self.entry_counter) }),
-        );
+        let position = SnapshotPosition { index, term: Term(self.entry_counter) };
+        self.stage_record(group, Record::Reset(position));
     }
 
     fn seal_batch(&mut self) {
         let mut writes = Vec::new();
         let before = self.log.durable_batch();
         let number = self.log.seal_batch(&mut writes);
-        self.track_writes(&writes);
+        self.add_expected_batch_states(&writes);
         if let Some(number) = number {
             let mut state = self.states_by_batch.back().expect("never empty").1.clone();
             let mut bytes: usize = self.staged_records.iter().map(GroupRecord::length).sum();
@@ -228,15 +226,15 @@ impl ModelTest {
         self.disk.pending_writes.extend(writes);
     }
 
-    fn seal_idle(&mut self) {
+    fn seal_closing_batch(&mut self) {
         let mut writes = Vec::new();
         self.log.seal_closing_batch(&mut writes);
-        self.track_writes(&writes);
+        self.add_expected_batch_states(&writes);
         self.disk.pending_writes.extend(writes);
     }
 
-    /// Adds an expected state for each batch written, copied from the previous one. `seal_batch` then applies the records.
-    fn track_writes(&mut self, writes: &[SegmentWrite]) {
+    /// Gives each written batch a copy of the model's last state. `seal_batch` then applies the batch's records to it.
+    fn add_expected_batch_states(&mut self, writes: &[SegmentWrite]) {
         for write in writes {
             let (number, state) = self.states_by_batch.back().expect("never empty").clone();
             assert_eq!(write.id.0, number.next().0);
@@ -287,7 +285,7 @@ impl ModelTest {
                 let latest =
                     self.latest_state.get(&group).and_then(|g| g.entries.get(&entry.index));
                 if latest == Some(&entry) {
-                    self.stage(group, Record::EntryCopy(entry));
+                    self.stage_record(group, Record::EntryCopy(entry));
                 }
             }
             from = span.last_batch().next();
@@ -295,7 +293,7 @@ impl ModelTest {
         }
     }
 
-    fn decode_span(&self, span: &ReadSpan) -> Vec<(GroupId, EntryRecord)> {
+    fn decode_span(&self, span: &SegmentReadRange) -> Vec<(GroupId, EntryRecord)> {
         let start = usize::try_from(span.offset).expect("within memory");
         let bytes = &self.disk.files[&span.segment][start..start + span.length];
         span.decode(bytes).expect("undamaged")
@@ -337,7 +335,7 @@ impl ModelTest {
         let odds = self.rng.u32(0..=4);
         // Write an up-to-date end mark, which must not make recovery mistake a torn write for damage.
         if self.entry_counter.is_multiple_of(2) {
-            self.disk.write_end_mark(self.config, self.log.durable_data_batch());
+            self.disk.write_end_mark(self.config, self.log.last_durable_data_batch());
         }
         let rng = &mut self.rng;
         self.disk.lose_power(|| rng.u32(0..4) < odds);
@@ -374,7 +372,7 @@ impl ModelTest {
             let found = found.get(&group).cloned().unwrap_or_default();
             assert_eq!(found.hard_state, expected.hard_state, "{group}");
             assert_eq!(found.last_reset, expected.last_reset, "{group}");
-            assert_eq!(found.retired, expected.retired, "{group}");
+            assert_eq!(found.is_retired, expected.has_left_node, "{group}");
             assert_eq!(found.data_loss.is_some(), expected.has_lost_entries, "{group}");
             // The log may still hold entries that the snapshot covers, or may end before the snapshot's index.
             let needed = self.snapshot_index(group).next();
@@ -391,7 +389,7 @@ impl ModelTest {
             self.seal_batch();
             self.complete_all_writes();
             self.create_segments();
-            self.seal_idle();
+            self.seal_closing_batch();
         }
     }
 }
@@ -400,7 +398,7 @@ impl ModelTest {
 fn the_log_matches_the_model_after_every_crash() {
     let mut entries_read = 0;
     for seed in 0..60 {
-        let mut world = ModelTest::run_and_flush(seed, 1500);
+        let mut world = ModelTest::from_random_flushed_log(seed, 1500);
         world.restart();
         entries_read += world.entries_read;
     }
@@ -414,7 +412,7 @@ fn a_new_log_matches_the_model_after_early_crashes() {
         let mut world = ModelTest::new(seed);
         for _ in 0..6 {
             for _ in 0..world.rng.u32(1..40) {
-                world.step();
+                world.run_random_operation();
             }
             world.crash();
         }
@@ -424,7 +422,7 @@ fn a_new_log_matches_the_model_after_early_crashes() {
 #[test]
 fn a_rebuilt_log_matches_the_model() {
     for seed in 200..220 {
-        let mut world = ModelTest::run_and_flush(seed, 1000);
+        let mut world = ModelTest::from_random_flushed_log(seed, 1000);
         let found = world.disk.recover(&world.config).expect("nothing was damaged").groups;
         let config = test_config(world.rng.u64(16..64));
         let rebuilt = build_log(config, &found).recover(&config).expect("an undamaged log").groups;
@@ -436,7 +434,7 @@ fn a_rebuilt_log_matches_the_model() {
 #[test]
 fn damage_to_a_flushed_log_is_harmless_or_reported() {
     for seed in 100..110 {
-        let mut world = ModelTest::run_and_flush(seed, 600);
+        let mut world = ModelTest::from_random_flushed_log(seed, 600);
         let (mut reported, mut harmless) = (0, 0);
         for _ in 0..300 {
             let mut disk = world.disk.clone();

@@ -51,7 +51,7 @@ impl TestLog {
     }
 
     /// Stages one entry and seals its batch, without writing it.
-    pub(super) fn seal_entry(&mut self, group: GroupId, index: u64, payload: &[u8]) {
+    pub(super) fn seal_batch_of_one_entry(&mut self, group: GroupId, index: u64, payload: &[u8]) {
         self.stage(group, index, payload);
         self.seal_batch();
     }
@@ -88,8 +88,9 @@ impl TestLog {
         }
     }
 
-    pub(super) fn stage_lost_votes(&mut self, group: GroupId, resume_after: Index) {
-        self.log.stage_data_loss(group, LossRecord { kind: LossRecord::LOST_VOTES, resume_after });
+    pub(super) fn stage_vote_loss_record(&mut self, group: GroupId, resume_after_index: Index) {
+        let record = LossRecord { kind: LossRecord::LOST_VOTES, resume_after_index };
+        self.log.stage_data_loss(group, record);
     }
 
     /// Simulates a power loss in which only the last pending write reaches the disk.
@@ -137,7 +138,7 @@ pub(super) fn make_entry(index: u64, payload: &[u8]) -> EntryRecord {
     EntryRecord { term: Term(1), index: Index(index), timestamp, kind: 2, payload }
 }
 
-pub(super) fn indices(group: &RecoveredGroup) -> Vec<u64> {
+pub(super) fn entry_indices(group: &RecoveredGroup) -> Vec<u64> {
     group.entries.iter().map(|entry| entry.index.0).collect()
 }
 
@@ -170,10 +171,10 @@ fn an_entry_replaces_everything_from_its_index_on() {
     wal.append_each(G1, 1..=5, b"old");
     wal.append(G1, 3, b"new");
     let groups = wal.restart();
-    assert_eq!(indices(&groups[&G1]), [1, 2, 3]);
+    assert_eq!(entry_indices(&groups[&G1]), [1, 2, 3]);
     assert_eq!(groups[&G1].entries[2], make_entry(3, b"new"));
     wal.append(G1, 4, b"next");
-    assert_eq!(indices(&wal.restart()[&G1]), [1, 2, 3, 4]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1, 2, 3, 4]);
 }
 
 #[test]
@@ -184,7 +185,7 @@ fn a_reset_drops_what_came_before_and_nothing_after() {
     wal.log.stage_reset(G1, mark);
     wal.append(G1, 71, b"kept");
     let groups = wal.restart();
-    assert_eq!((groups[&G1].last_reset, indices(&groups[&G1])), (Some(mark), vec![71]));
+    assert_eq!((groups[&G1].last_reset, entry_indices(&groups[&G1])), (Some(mark), vec![71]));
 }
 
 #[test]
@@ -209,7 +210,7 @@ fn entries_of_a_released_segment_are_not_recovered() {
     wal.log.trim(G1, first_kept);
     wal.append(G1, index + 1, b"tells that the first segment is given up");
     assert_eq!(wal.log.live_segments(), 1);
-    assert_eq!(indices(&wal.restart()[&G1]), [index, index + 1]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [index, index + 1]);
 }
 
 #[test]
@@ -223,10 +224,10 @@ fn a_retired_group_keeps_only_its_hard_state() {
     wal.append_and_trim(G2, 1..200, 1);
     // The group's acknowledged entries are dropped too, so it is marked as having lost entries.
     let data_loss =
-        Some(LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) });
+        Some(LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after_index: Index(u64::MAX) });
     let hard_state = Some(state);
     let expected =
-        RecoveredGroup { hard_state, data_loss, retired: true, ..RecoveredGroup::default() };
+        RecoveredGroup { hard_state, data_loss, is_retired: true, ..RecoveredGroup::default() };
     assert_eq!(wal.restart()[&G1], expected);
 
     let mark = SnapshotPosition::default();
@@ -297,9 +298,9 @@ fn a_lagging_groups_entries_are_rewritten_and_recovered() {
     assert!(most <= 4, "{most} segments for three small entries");
     // Rewritten entries can be replaced and appended to like any others.
     wal.append(G2, 3, b"other");
-    assert_eq!(indices(&wal.restart()[&G2]), [1, 2, 3]);
+    assert_eq!(entry_indices(&wal.restart()[&G2]), [1, 2, 3]);
     wal.append(G2, 4, b"next");
-    assert_eq!(indices(&wal.restart()[&G2]), [1, 2, 3, 4]);
+    assert_eq!(entry_indices(&wal.restart()[&G2]), [1, 2, 3, 4]);
 }
 
 #[test]
@@ -308,7 +309,7 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
     (1..=3).for_each(|index| wal.stage(G2, index, b"kept"));
     for index in 1..200 {
         if index == 100 {
-            // The original entries are overwritten by now, so recovery cannot know the group's last index.
+            // Only rewritten copies of `G2`'s entries remain by now, and copies do not tell recovery where its log ended.
             wal.restart();
             wal.append(G2, 2, b"other");
         }
@@ -319,7 +320,7 @@ fn copies_that_are_replaced_after_a_restart_keep_no_segment() {
         }
         assert!(wal.log.live_segments() <= 4, "after {index}");
     }
-    assert_eq!(indices(&wal.restart()[&G2]), [1, 2]);
+    assert_eq!(entry_indices(&wal.restart()[&G2]), [1, 2]);
 }
 
 #[test]
@@ -332,7 +333,7 @@ fn a_copy_of_an_entry_dropped_by_a_reset_is_ignored() {
     wal.log.stage_entry_copy(G1, make_entry(5, b"dropped"));
     wal.flush();
     assert_eq!(wal.log.first_stored_index(G1), Some(Index(6)));
-    assert_eq!(indices(&wal.restart()[&G1]), [6]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [6]);
 }
 
 #[test]
@@ -365,7 +366,7 @@ fn entries_are_read_back_only_while_their_segment_stays() {
 fn what_is_not_durable_is_not_read_back() {
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"durable");
-    wal.seal_entry(G1, 2, b"on its way");
+    wal.seal_batch_of_one_entry(G1, 2, b"on its way");
     let span = wal.log.begin_read(G1, Index(1), usize::MAX).expect("durable");
     assert_eq!(span.length, BLOCK, "the batch that is durable");
     wal.log.end_read(&span);
@@ -376,15 +377,15 @@ fn what_is_not_durable_is_not_read_back() {
 fn batches_after_a_torn_write_are_never_recovered() {
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"one");
-    wal.seal_entry(G1, 2, b"lost");
-    wal.seal_entry(G1, 3, b"arrived");
+    wal.seal_batch_of_one_entry(G1, 2, b"lost");
+    wal.seal_batch_of_one_entry(G1, 3, b"arrived");
     wal.lose_all_but_last_write();
     assert!(wal.recover().torn_bytes > 0);
-    assert_eq!(indices(&wal.restart()[&G1]), [1]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1]);
 
-    // After the restart, a new batch replaces the lost one. The stale batch after it must not pass for its successor.
+    // Overwrite the lost batch. The old batch after it is still on disk, and recovery must not replay it.
     wal.append(G1, 2, b"lost");
-    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1, 2]);
     wal.append(G1, 3, b"new");
     assert_eq!(wal.restart()[&G1].entries[2], make_entry(3, b"new"));
 }
@@ -395,12 +396,12 @@ fn refilling_a_hole_identically_does_not_revive_later_batches() {
     let mut wal = TestLog::new(16);
     wal.append(G1, 1, b"one");
     wal.write_closing_batch();
-    wal.seal_entry(G1, 2, b"same");
-    wal.seal_entry(G1, 3, b"stale");
+    wal.seal_batch_of_one_entry(G1, 2, b"same");
+    wal.seal_batch_of_one_entry(G1, 3, b"stale");
     wal.lose_all_but_last_write();
     wal.restart();
     wal.append(G1, 2, b"same");
-    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1, 2]);
 }
 
 #[test]
@@ -416,7 +417,7 @@ fn many_staged_records_are_split_into_ordered_batches() {
     }
     assert!((5..=8).contains(&batches), "{batches}");
     assert_eq!(wal.log.staged_bytes(), 0);
-    assert_eq!(indices(&wal.restart()[&G1]), (1..=40).collect::<Vec<_>>());
+    assert_eq!(entry_indices(&wal.restart()[&G1]), (1..=40).collect::<Vec<_>>());
 }
 
 #[test]
@@ -425,13 +426,13 @@ fn one_entry_may_be_larger_than_a_batch() {
     wal.append(G1, 1, b"small");
     wal.append(G1, 2, &vec![7; 12 * BLOCK]);
     wal.append(G1, 3, b"small");
-    assert_eq!(indices(&wal.restart()[&G1]), [1, 2, 3]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1, 2, 3]);
 }
 
 #[test]
 #[should_panic(expected = "do not fit an empty segment")]
 fn an_entry_larger_than_a_segment_is_a_bug() {
-    TestLog::new(16).seal_entry(G1, 1, &vec![7; 16 * BLOCK]);
+    TestLog::new(16).seal_batch_of_one_entry(G1, 1, &vec![7; 16 * BLOCK]);
 }
 
 #[test]
@@ -439,7 +440,7 @@ fn an_entry_larger_than_a_segment_is_a_bug() {
 fn a_gap_between_entries_is_a_bug() {
     let mut wal = TestLog::new(16);
     wal.stage(G1, 1, b"");
-    wal.seal_entry(G1, 3, b"");
+    wal.seal_batch_of_one_entry(G1, 3, b"");
 }
 
 #[test]
@@ -454,7 +455,7 @@ fn without_a_segment_everything_stays_staged() {
     log.segments_to_create(&mut wanted);
     log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(0)], "named once");
-    log.segment_failed(SegmentId(0));
+    log.segment_creation_failed(SegmentId(0));
     log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [SegmentId(0), SegmentId(0)], "and again after a failure");
     log.segment_ready(SegmentId(0));
@@ -498,7 +499,7 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
     let mut index = 0;
     while wal.log.live_segments() < 2 {
         index += 1;
-        wal.seal_entry(G1, index, &[1; 3000]);
+        wal.seal_batch_of_one_entry(G1, index, &[1; 3000]);
         if wal.log.live_segments() < 2 {
             wal.perform_writes();
         }
@@ -518,7 +519,7 @@ fn a_segment_whose_beginning_was_lost_is_used_again() {
             resumed.perform_writes();
             resumed.create_segments();
         }
-        let found = indices(&resumed.recover().groups[&G1]);
+        let found = entry_indices(&resumed.recover().groups[&G1]);
         assert_eq!(found, (1..index + 30).collect::<Vec<_>>());
     }
 }
@@ -530,7 +531,7 @@ fn a_log_whose_first_segment_never_arrived_is_empty() {
     let mut index = 0;
     while wal.log.live_segments() < 2 {
         index += 1;
-        wal.seal_entry(G1, index, &[1; 3000]);
+        wal.seal_batch_of_one_entry(G1, index, &[1; 3000]);
     }
     let [.., head, batch] = &wal.writes[..] else { panic!("two segments were begun") };
     let mut header = head.clone();
@@ -624,7 +625,7 @@ fn a_log_with_another_identity_is_rejected() {
     assert!(error.to_string().contains("format version 9"), "{error}");
 }
 
-/// Two process runs write independently, as if all writes of the first had been unreadable.
+/// Two writers resume from the same log position, as if a restart had found the first one's writes unreadable.
 #[test]
 fn the_chain_refuses_a_successor_of_another_batch() {
     let mut wal = TestLog::new(16);
@@ -640,11 +641,11 @@ fn the_chain_refuses_a_successor_of_another_batch() {
     wal.append(G1, 2, b"kept");
     wal.disk.pending_writes.extend(stale.pop());
     wal.disk.lose_power(|| true);
-    assert_eq!(indices(&wal.restart()[&G1]), [1, 2]);
+    assert_eq!(entry_indices(&wal.restart()[&G1]), [1, 2]);
 }
 
-/// The oldest segment's release is recorded only in a batch that follows a lost batch. If that segment were overwritten
-/// at once, and the lost batch's replacement were lost too, the log would have no start.
+/// A crash loses one batch but keeps the next, which is the only record that the oldest segment was freed. That segment
+/// must not be reused yet: if the batch written in the gap were lost too, the log would have no start.
 #[test]
 fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     let mut wal = TestLog::new(16);
@@ -653,7 +654,7 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     wal.log.trim(G1, Index(index));
     assert_eq!(wal.log.live_segments(), 1);
     for index in index + 1..=index + 2 {
-        wal.seal_entry(G1, index, b"");
+        wal.seal_batch_of_one_entry(G1, index, b"");
     }
     wal.lose_all_but_last_write();
     wal.disk.files.remove(&SegmentId(2)).expect("the spare");
@@ -665,7 +666,7 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
     log.stage_entry(G1, make_entry(index + 1, b""));
     log.seal_batch(&mut wal.writes);
     wal.disk.perform_writes(&mut log, &mut wal.writes);
-    log.segment_failed(SegmentId(2));
+    log.segment_creation_failed(SegmentId(2));
     wanted.clear();
     log.segments_to_create(&mut wanted);
     assert_eq!(wanted, [], "now it is");
@@ -673,11 +674,11 @@ fn a_segment_released_by_a_lost_batch_is_not_overwritten() {
 
 /// The I/O driver stops zeroing a new segment file when the log is blocked on it.
 #[test]
-fn a_segment_is_awaited_only_while_nothing_can_be_written() {
+fn the_log_waits_for_a_new_segment_only_when_it_is_out_of_space() {
     let mut wal = TestLog::new(16);
     assert_eq!(wal.log.awaited_segment(), None);
     let (mut wanted, mut index) = (Vec::new(), 0);
-    // The current segment and the spare are filled while the next file is being made.
+    // Fill the current and the spare segment without creating the next file, until the log has to wait for it.
     let awaited = loop {
         wal.log.segments_to_create(&mut wanted);
         index += 1;
@@ -696,7 +697,7 @@ fn a_segment_is_awaited_only_while_nothing_can_be_written() {
 }
 
 #[test]
-fn the_first_segment_is_never_reported_as_awaited() {
+fn creating_the_first_segment_is_never_reported_as_blocking_the_log() {
     let mut log = Log::new(test_config(16));
     let mut wanted = Vec::new();
     log.segments_to_create(&mut wanted);

@@ -9,12 +9,12 @@ use super::OwnedReply;
 use crate::map::ClusterView;
 
 /// The bit that marks a reactor's connection ID as local. No socket's ID has it.
-pub const LOCAL_BIT: u64 = 1 << 63;
+pub const LOCAL_CONNECTION_ID_BIT: u64 = 1 << 63;
 
-/// Whether a reactor's `connection` is a local one.
+/// Whether `connection` is an in-process connection from this node's own Redis gateway, rather than a socket.
 #[inline]
-pub const fn is_local(connection: ConnectionId) -> bool {
-    connection.0 & LOCAL_BIT != 0
+pub const fn is_local_connection(connection: ConnectionId) -> bool {
+    connection.0 & LOCAL_CONNECTION_ID_BIT != 0
 }
 
 /// A reactor's reply on a local connection.

@@ -101,7 +101,7 @@ impl ReplyBuilder {
         self.data.extend_from_slice(value);
     }
 
-    /// Returns the buffer for [`ReplyView::notes`], which are omitted if the frame's values leave no space.
+    /// Returns the buffer for records of script activity ([`ReplyView::notes`]). They are dropped if they do not fit.
     pub const fn notes_mut(&mut self) -> &mut Vec<u8> {
         &mut self.notes
     }
@@ -139,7 +139,8 @@ impl ReplyBuilder {
         self.encode_with_detail(head, detail, out);
     }
 
-    /// Replaces the answers with redirects from ascending slot ranges to groups, when a full group rejects a frame.
+    /// Replaces the answers with redirects, one for each of the sorted slot ranges in `runs`. Used when a group is out
+    /// of space and rejects a whole request, to tell the client which slots other groups serve.
     pub fn set_redirects(&mut self, runs: &[SlotRun]) {
         self.clear();
         for &SlotRun { first, last, group } in runs {
@@ -153,9 +154,9 @@ impl ReplyBuilder {
     pub fn take_reply(&mut self, head: &ReplyHead) -> OwnedReply {
         OwnedReply {
             head: *head,
-            answers: take_buffer(&mut self.answers),
-            data: take_buffer(&mut self.data),
-            notes: take_buffer(&mut self.notes),
+            answers: take_keeping_capacity(&mut self.answers),
+            data: take_keeping_capacity(&mut self.data),
+            notes: take_keeping_capacity(&mut self.notes),
         }
     }
 
@@ -168,8 +169,6 @@ impl ReplyBuilder {
 
     fn encode_with_detail(&mut self, head: &ReplyHead, detail: Option<&str>, out: &mut Vec<u8>) {
         let unless_empty = |is_empty, field| if is_empty { Field::Absent } else { field };
-        let detail =
-            detail.map_or(Field::Absent, |text| Field::bytes(truncate_detail(text).as_bytes()));
         let has_notes =
             !self.notes.is_empty() && self.data.len() + self.notes.len() <= REPLY_VALUES_MAX;
         let fields = [
@@ -181,12 +180,12 @@ impl ReplyBuilder {
             Field::U8(head.outcome.number()),
             unless_empty(self.answers.is_empty(), Field::from_structs(&self.answers)),
             unless_empty(self.data.is_empty(), Field::bytes(&self.data)),
-            detail,
+            detail.map_or(Field::Absent, |text| Field::bytes(truncate_detail(text).as_bytes())),
             unless_empty(!has_notes, Field::bytes(&self.notes)),
         ];
         let body_start = out.len() + HEADER_LEN;
         append_flat_frame(FrameKind::Reply, &fields, out);
-        // An oversized reply would loop forever: the client would drop the connection, retry, and get it again.
+        // Panic rather than send an oversized reply: the client would disconnect, retry, and get it again forever.
         let length = out.len() - body_start;
         assert!(length <= CLIENT_FRAME_BODY_MAX, "a reply of {length} bytes");
         self.clear();
@@ -194,7 +193,7 @@ impl ReplyBuilder {
 }
 
 /// Takes the contents of `buffer`, and leaves a similar capacity so that the next reply needs no reallocation.
-fn take_buffer<T>(buffer: &mut Vec<T>) -> Vec<T> {
+fn take_keeping_capacity<T>(buffer: &mut Vec<T>) -> Vec<T> {
     if buffer.is_empty() {
         return Vec::new();
     }
@@ -224,7 +223,7 @@ impl OwnedReply {
         ReplyView { head: *head, detail: "", notes, answers, data }
     }
 
-    /// Returns the concatenated values of all answers, like [`ReplyView::values`].
+    /// Returns the concatenated values of all answers, like [`ReplyView::concatenated_values`].
     pub fn into_values(self) -> Vec<u8> {
         self.data
     }
@@ -263,7 +262,7 @@ impl<'a> ReplyView<'a> {
         self.len() == 0
     }
 
-    /// Returns the group to which `slot` is redirected, if this reply is a full group's rejection that names one.
+    /// If a group that is full has rejected the request, returns the group that its reply names for `slot`, if any.
     pub fn redirect_for(&self, slot: Slot) -> Option<GroupId> {
         let is_before = |row: &EncodedAnswer| schema::Answer(*row).index() < slot.number().into();
         let run = schema::Answer(*self.answers.get(self.answers.partition_point(is_before))?);
@@ -272,13 +271,13 @@ impl<'a> ReplyView<'a> {
     }
 
     /// The values of all answers, one after another.
-    pub const fn values(&self) -> &'a [u8] {
+    pub const fn concatenated_values(&self) -> &'a [u8] {
         self.data
     }
 
     /// The answers in the commands' order, each with the value it read or nothing.
     pub fn answers(&self) -> AnswerIter<'a> {
-        AnswerIter { rows: self.answers.iter(), data: self.data }
+        AnswerIter { remaining_answers: self.answers.iter(), data: self.data }
     }
 }
 
@@ -286,7 +285,7 @@ impl<'a> ReplyView<'a> {
 #[derive(Clone, Debug)]
 pub struct AnswerIter<'a> {
     /// The remaining answers.
-    rows: slice::Iter<'a, EncodedAnswer>,
+    remaining_answers: slice::Iter<'a, EncodedAnswer>,
     /// The concatenated values of the remaining answers.
     data: &'a [u8],
 }
@@ -296,14 +295,14 @@ impl<'a> Iterator for AnswerIter<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let row = schema::Answer(*self.rows.next()?);
+        let row = schema::Answer(*self.remaining_answers.next()?);
         let (value, rest) = self.data.split_at(row.value_length() as usize);
         self.data = rest;
         Some((Answer::from_schema(&row), value))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.rows.len(), Some(self.rows.len()))
+        (self.remaining_answers.len(), Some(self.remaining_answers.len()))
     }
 }
 
@@ -314,10 +313,10 @@ impl ExactSizeIterator for AnswerIter<'_> {}
 /// # Errors
 /// If the frame is no reply, or breaks the schema or a limit.
 pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
-    let reply = FlatTable::root(frame.body_of_kind(FrameKind::Reply)?)?;
+    let reply = FlatTable::root(frame.body_if_kind_matches(FrameKind::Reply)?)?;
     let answers = reply.vector(schema::Reply::VT_ANSWERS)?.unwrap_or_default();
     let data = reply.vector::<1>(schema::Reply::VT_DATA)?.unwrap_or_default().as_flattened();
-    check_answers(answers, data)?;
+    check_answer_lengths(answers, data)?;
     let detail = reply.vector::<1>(schema::Reply::VT_DETAIL)?.unwrap_or_default().as_flattened();
     let detail =
         str::from_utf8(detail).map_err(|error| WireError::Malformed(error.to_string().into()))?;
@@ -337,7 +336,7 @@ pub fn parse_reply<'a>(frame: &Frame<'a>) -> Result<ReplyView<'a>, WireError> {
     })
 }
 
-fn check_answers(answers: &[EncodedAnswer], data: &[u8]) -> Result<(), WireError> {
+fn check_answer_lengths(answers: &[EncodedAnswer], data: &[u8]) -> Result<(), WireError> {
     check_count("answers", answers.len(), FRAME_COMMANDS_MAX)?;
     let lengths = answers.iter().map(|&row| schema::Answer(row).value_length() as usize);
     let (claimed, present) = (lengths.sum(), data.len());

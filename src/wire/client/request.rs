@@ -20,7 +20,7 @@ pub const FLAG_BY_SLOT: u8 = 2;
 pub const FLAG_ORDERED: u8 = 4;
 
 /// Operation flag: the operation may overtake earlier ones that wait for a lock.
-pub const FLAG_MAY_OVERTAKE: u8 = 8;
+pub const FLAG_MAY_PASS_LOCK_WAITERS: u8 = 8;
 
 /// A client's frame after its handshake.
 #[derive(Clone, Copy, Debug)]
@@ -197,11 +197,11 @@ pub struct Operation<'a> {
     pub sequence: Sequence,
     /// The command's type.
     pub kind: OperationKind,
-    /// Any of `FLAG_EXPECT_ABSENT`, `FLAG_BY_SLOT`, `FLAG_ORDERED` and `FLAG_MAY_OVERTAKE`.
+    /// Any of `FLAG_EXPECT_ABSENT`, `FLAG_BY_SLOT`, `FLAG_ORDERED` and `FLAG_MAY_PASS_LOCK_WAITERS`.
     pub flags: u8,
     /// The key, `1..=KEY_MAX` bytes; with `FLAG_BY_SLOT` the slot instead.
     pub key: &'a [u8],
-    /// The value, at most `VALUE_MAX` bytes, of a `Call` at most `CALL_MAX`; empty where the kind has none.
+    /// The operation's value, or empty if it takes none. The limit is `VALUE_MAX` bytes, or `CALL_MAX` for a `Call`.
     pub value: &'a [u8],
     /// What `Compare` or `CompareAndSet` expects, at most `VALUE_MAX` bytes; empty for the other kinds.
     pub expected: &'a [u8],
@@ -332,7 +332,7 @@ fn checked_length(position: usize, row: &schema::Operation) -> Result<usize, Wir
 }
 
 /// Checks that an atomic batch has one slot and consecutive sequences, so that it is decided and deduplicated as a unit.
-fn check_atomic(mut operations: Operations<'_>) -> Result<(), WireError> {
+fn check_atomic_batch(mut operations: Operations<'_>) -> Result<(), WireError> {
     let Some(first) = operations.next() else { return Ok(()) };
     let slot = first.slot();
     let mut before = first.sequence;
@@ -348,8 +348,8 @@ fn check_atomic(mut operations: Operations<'_>) -> Result<(), WireError> {
     Ok(())
 }
 
-/// Rejects a write in a `Read` frame, which is not replicated and would make replicas diverge. The state machine checks
-/// calls.
+/// Rejects a write inside a `Read` frame: such frames are not replicated, so replicas would diverge. Whether a `Call`
+/// writes is checked later, by the state machine.
 fn check_is_read(position: usize, row: &schema::Operation) -> Result<(), WireError> {
     match OperationKind::from_number(row.kind()) {
         OperationKind::Get | OperationKind::Call | OperationKind::Unknown(_) => Ok(()),
@@ -393,7 +393,7 @@ fn parse_write_batch(body: &[u8]) -> Result<WriteBatch<'_>, WireError> {
     let atomic = write.u8(schema::Write::VT_ATOMIC)? != 0;
     let batch = OperationBatch::validated(rows, data, |_, _| Ok(()))?;
     if atomic {
-        check_atomic(batch.operations())?;
+        check_atomic_batch(batch.operations())?;
     }
     Ok(WriteBatch {
         request: write.u64(schema::Write::VT_REQUEST)?,

@@ -15,16 +15,16 @@ use crate::generated::client as schema;
 
 /// Collects commands and encodes them as one frame. It does not allocate when it is reused.
 ///
-/// The commands' bytes end the frame. They are written behind some headroom, so that sealing can put the rest in front
-/// of them without moving them.
+/// The commands' bytes come last in the frame. Free space is left before them in the buffer, so that the rest of the
+/// frame can be filled in later without moving them.
 #[derive(Default)]
 pub struct RequestBuilder {
     /// The encoded command headers; at most `FRAME_COMMANDS_MAX`.
-    rows: Vec<EncodedOperation>,
-    /// `headroom` unused bytes, followed by the commands' keys and values.
+    headers: Vec<EncodedOperation>,
+    /// `reserved_prefix_bytes` unused bytes, followed by the commands' keys and values.
     buffer: Vec<u8>,
     /// The bytes reserved for the frame's prefix: a multiple of eight that grows on demand, and halves when mostly unused.
-    headroom: usize,
+    reserved_prefix_bytes: usize,
     /// Scratch space for the part of the frame before the commands' data.
     prefix_buffer: Vec<u8>,
     /// Whether the commands are all-or-nothing. `clear` resets it.
@@ -35,20 +35,20 @@ pub struct RequestBuilder {
 #[derive(Debug, Default)]
 pub struct SealedRequest {
     buffer: Vec<u8>,
-    start: usize,
+    start_offset: usize,
     has_checksums: bool,
 }
 
 impl SealedRequest {
     /// The frame. Its checksums are zero until they are added.
     pub fn bytes(&self) -> &[u8] {
-        &self.buffer[self.start..]
+        &self.buffer[self.start_offset..]
     }
 
     /// Adds the checksums, which a frame needs on a network and in a log.
     pub fn add_checksums(&mut self) {
         if !mem::replace(&mut self.has_checksums, true) {
-            add_checksums(&mut self.buffer[self.start..]);
+            add_checksums(&mut self.buffer[self.start_offset..]);
         }
     }
 }
@@ -67,23 +67,23 @@ impl RequestBuilder {
 
     /// Returns the number of commands.
     pub fn len(&self) -> usize {
-        self.rows.len()
+        self.headers.len()
     }
 
     /// Whether there are no commands.
     pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.headers.is_empty()
     }
 
     /// Bytes of the commands' keys, values and expected values.
     #[inline]
     pub fn data_len(&self) -> usize {
-        self.buffer.len() - self.headroom
+        self.buffer.len() - self.reserved_prefix_bytes
     }
 
     /// Whether one more command with this many bytes of key, value and expected value fits the frame.
     pub fn fits(&self, bytes: usize) -> bool {
-        Self::fits_frame(self.rows.len() + 1, self.data_len() + bytes)
+        Self::fits_frame(self.headers.len() + 1, self.data_len() + bytes)
     }
 
     /// Whether `commands` commands with `bytes` bytes of keys, values and expected values fit one frame.
@@ -100,10 +100,10 @@ impl RequestBuilder {
         self.push_with_value_tail(operation, 0, |_| {});
     }
 
-    /// Adds a command whose value continues with the `more` bytes that `write` appends.
+    /// Adds a command whose value is `operation.value` followed by `more` bytes, which the callback `write` appends.
     ///
     /// # Panics
-    /// As `push`, and if `write` appends another number of bytes.
+    /// As `push`, and if `write` does not append exactly `more` bytes.
     #[inline]
     pub fn push_with_value_tail(
         &mut self,
@@ -128,9 +128,9 @@ impl RequestBuilder {
             flags,
             0,
         );
-        self.rows.push(row.0);
+        self.headers.push(row.0);
         let end = self.buffer.len() + size;
-        self.buffer.reserve(size + SUFFIX_BYTES_MAX);
+        self.buffer.reserve(size + TRAILING_PADDING_MAX);
         self.buffer.extend_from_slice(key);
         if !value.is_empty() {
             self.buffer.extend_from_slice(value);
@@ -160,16 +160,24 @@ impl RequestBuilder {
         lowest_awaited: Sequence,
         out: &mut Vec<u8>,
     ) {
-        let data = Field::bytes(&self.buffer[self.headroom..]);
-        let fields =
-            write_fields(request, group, session, lowest_awaited, self.atomic, &self.rows, data);
+        let data = Field::bytes(&self.buffer[self.reserved_prefix_bytes..]);
+        let fields = write_request_fields(
+            request,
+            group,
+            session,
+            lowest_awaited,
+            self.atomic,
+            &self.headers,
+            data,
+        );
         self.append(FrameKind::Write, &fields, out);
     }
 
     /// Appends a `Read` frame to `out`. The builder keeps the commands until `clear`.
     pub fn encode_read(&self, request: u64, group: GroupId, out: &mut Vec<u8>) {
-        let data = Field::bytes(&self.buffer[self.headroom..]);
-        self.append(FrameKind::Read, &read_request_fields(request, group, &self.rows, data), out);
+        let data = Field::bytes(&self.buffer[self.reserved_prefix_bytes..]);
+        let fields = read_request_fields(request, group, &self.headers, data);
+        self.append(FrameKind::Read, &fields, out);
     }
 
     /// Finishes the frame in place: a `Write` if `session` (with its lowest awaited sequence) is given, or else a
@@ -186,55 +194,58 @@ impl RequestBuilder {
     ) -> SealedRequest {
         let data = Field::Vector { count: self.data_len(), bytes: &[] };
         let kind = if let Some((session, lowest_awaited)) = session {
-            let (atomic, rows) = (self.atomic, &self.rows);
-            let fields = write_fields(request, group, session, lowest_awaited, atomic, rows, data);
+            let (atomic, rows) = (self.atomic, &self.headers);
+            let fields =
+                write_request_fields(request, group, session, lowest_awaited, atomic, rows, data);
             write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Write
         } else {
-            let fields = read_request_fields(request, group, &self.rows, data);
+            let fields = read_request_fields(request, group, &self.headers, data);
             write_prefix(&fields, &mut self.prefix_buffer);
             FrameKind::Read
         };
-        if self.prefix_buffer.len() > self.headroom {
-            let more = self.prefix_buffer.len().next_power_of_two() - self.headroom;
+        if self.prefix_buffer.len() > self.reserved_prefix_bytes {
+            let more = self.prefix_buffer.len().next_power_of_two() - self.reserved_prefix_bytes;
             self.buffer.splice(..0, iter::repeat_n(0, more));
-            self.headroom += more;
+            self.reserved_prefix_bytes += more;
         }
-        let (start, data_length) = (self.headroom - self.prefix_buffer.len(), self.data_len());
+        let (start_offset, data_length) =
+            (self.reserved_prefix_bytes - self.prefix_buffer.len(), self.data_len());
         let mut buffer = mem::replace(&mut self.buffer, spare.buffer);
-        buffer[start..self.headroom].copy_from_slice(&self.prefix_buffer);
+        buffer[start_offset..self.reserved_prefix_bytes].copy_from_slice(&self.prefix_buffer);
         buffer.push(0);
-        finish_frame(kind, &mut buffer, start);
-        self.check_overhead(buffer.len() - start - data_length);
-        if self.prefix_buffer.len() * 16 < self.headroom {
-            self.headroom /= 2;
+        finish_frame(kind, &mut buffer, start_offset);
+        self.assert_frame_overhead_fits(buffer.len() - start_offset - data_length);
+        if self.prefix_buffer.len() * 16 < self.reserved_prefix_bytes {
+            self.reserved_prefix_bytes /= 2;
         }
         self.clear();
-        SealedRequest { buffer, start, has_checksums: false }
+        SealedRequest { buffer, start_offset, has_checksums: false }
     }
 
     /// Removes all commands, and keeps the allocated capacity.
     pub fn clear(&mut self) {
-        self.rows.clear();
-        self.buffer.resize(self.headroom, 0);
+        self.headers.clear();
+        self.buffer.resize(self.reserved_prefix_bytes, 0);
         self.atomic = false;
     }
 
     fn append<const N: usize>(&self, kind: FrameKind, fields: &[Field<'_>; N], out: &mut Vec<u8>) {
         let start = out.len();
         append_flat_frame(kind, fields, out);
-        self.check_overhead(out.len() - start - self.data_len());
+        self.assert_frame_overhead_fits(out.len() - start - self.data_len());
     }
 
-    /// Asserts the overhead that `fits_frame` assumes, because a server closes the connection after an oversized frame.
-    fn check_overhead(&self, frame_without_data: usize) {
-        let overhead = frame_without_data - HEADER_LEN - size_of_val(&self.rows[..]);
+    /// Asserts that a frame's overhead is no more than `fits_frame` assumes. An oversized frame would make the server
+    /// close the connection.
+    fn assert_frame_overhead_fits(&self, frame_without_data: usize) {
+        let overhead = frame_without_data - HEADER_LEN - size_of_val(&self.headers[..]);
         assert!(overhead <= BODY_OVERHEAD, "{overhead} bytes beside the commands of a frame");
     }
 }
 
 #[inline]
-const fn write_fields<'a>(
+const fn write_request_fields<'a>(
     request: u64,
     group: GroupId,
     session: SessionId,
@@ -265,7 +276,7 @@ const fn read_request_fields<'a>(
 }
 
 /// The maximum bytes of a frame after its commands' data: a zero, and padding.
-const SUFFIX_BYTES_MAX: usize = 8;
+const TRAILING_PADDING_MAX: usize = 8;
 
 /// The maximum bytes of a `Write` or `Read` body besides its command headers and data.
 const BODY_OVERHEAD: usize = 128;
@@ -308,7 +319,6 @@ pub fn encode_map_request(request: u64, out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::OperationKind;
     use crate::tests::operation;
 
     #[test]

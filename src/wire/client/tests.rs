@@ -107,23 +107,21 @@ fn an_atomic_batch_has_one_slot_and_no_gaps() {
 
 /// Frames of older clients, which have no `atomic` field, keep their meaning.
 #[test]
-fn a_frame_without_the_flag_is_not_atomic() {
+fn a_request_without_the_atomic_field_is_not_atomic() {
     let row = schema::Operation::new(5, 1, 0, 1, OperationKind::Put.number(), 0, 0);
-    let before = encode_aligned(|out| {
-        let mut encoder = FrameEncoder::default();
-        let data = encoder.bytes(b"kv");
-        let body = encoder.body();
-        let operations = body.create_vector(&[row]);
-        let mut write = schema::WriteBuilder::new(body);
-        write.add_lowest_awaited(4);
-        write.add_session(3);
-        write.add_request(1);
-        write.add_data(data);
-        write.add_operations(operations);
-        write.add_group(2);
-        let root = write.finish();
-        encoder.finish(FrameKind::Write, root, out);
-    });
+    let mut encoder = FrameEncoder::default();
+    let data = encoder.bytes(b"kv");
+    let body = encoder.body();
+    let operations = body.create_vector(&[row]);
+    let mut write = schema::WriteBuilder::new(body);
+    write.add_lowest_awaited(4);
+    write.add_session(3);
+    write.add_request(1);
+    write.add_data(data);
+    write.add_operations(operations);
+    write.add_group(2);
+    let root = write.finish();
+    let before = encode_aligned(|out| encoder.finish(FrameKind::Write, root, out));
     let mut builder = RequestBuilder::new();
     builder.push(&Operation { value: b"v", ..operation(5, OperationKind::Put, b"k") });
     let now =
@@ -159,9 +157,8 @@ fn session_and_map_requests_round_trip() {
     assert_eq!(read(&open), "OpenSession { request: 1, group: GroupId(7), owner: None }");
     let sent = sunstar_base::SessionOwner::from_words([4, 5, 6]).expect("a node");
     let owned = encode_aligned(|out| encode_open_owned_session(1, group, sent, out));
-    let Ok(Request::OpenSession { owner, .. }) = parse_request(&sole_frame(&owned)) else {
-        panic!("another request")
-    };
+    let parsed = parse_request(&sole_frame(&owned));
+    let Ok(Request::OpenSession { owner, .. }) = parsed else { panic!("another request") };
     assert_eq!(owner, Some(sent));
     let expected = "CloseSession { request: 2, group: GroupId(7), session: SessionId(8) }";
     assert_eq!(read(&close), expected);
@@ -197,7 +194,7 @@ fn unvalidated_write(rows: &[schema::Operation], data: &[u8]) -> AlignedBuf {
     encode_aligned(|out| encoder.finish(FrameKind::Write, root, out))
 }
 
-fn operation_row(key: u16, value: u32, expected: u32) -> schema::Operation {
+fn operation_with_lengths(key: u16, value: u32, expected: u32) -> schema::Operation {
     schema::Operation::new(1, value, expected, key, 1, 0, 0)
 }
 
@@ -208,27 +205,26 @@ fn parse_error(rows: &[schema::Operation], data: &[u8]) -> String {
 
 #[test]
 fn inconsistent_lengths_are_rejected() {
-    let valid = unvalidated_write(&[operation_row(1, 1, 1)], b"kve");
+    let valid = unvalidated_write(&[operation_with_lengths(1, 1, 1)], b"kve");
     assert!(parse_request(&sole_frame(&valid)).is_ok());
-    let error = parse_error(&[operation_row(1, 1, 1)], b"kv");
+    let error = parse_error(&[operation_with_lengths(1, 1, 1)], b"kv");
     assert_eq!(error, "the lengths in the frame add up to 3 bytes, but it holds 2");
-    let error = parse_error(&[operation_row(1, 1, 1)], b"kvex");
+    let error = parse_error(&[operation_with_lengths(1, 1, 1)], b"kvex");
     assert_eq!(error, "the lengths in the frame add up to 3 bytes, but it holds 4");
-    let error = parse_error(&[operation_row(1, 0, 0), operation_row(0, 0, 0)], b"k");
+    let error =
+        parse_error(&[operation_with_lengths(1, 0, 0), operation_with_lengths(0, 0, 0)], b"k");
     assert_eq!(error, "command 1 of the frame: its key has 0 bytes; 1 to 16384 are accepted");
-    let error = parse_error(&[operation_row(16_385, 0, 0)], &vec![0; 16_385]);
+    let error = parse_error(&[operation_with_lengths(16_385, 0, 0)], &vec![0; 16_385]);
     assert_eq!(error, "command 0 of the frame: its key has 16385 bytes; 1 to 16384 are accepted");
-    let error = parse_error(&[operation_row(1, u32::MAX, 0)], b"k");
-    assert_eq!(
-        error,
-        "command 0 of the frame: its value has 4294967295 bytes; 0 to 1048576 are accepted"
-    );
-    let error = parse_error(&[operation_row(1, 0, 1_048_577)], b"k");
-    assert_eq!(
-        error,
-        "command 0 of the frame: its expected value has 1048577 bytes; 0 to 1048576 are accepted"
-    );
-    let many = vec![operation_row(1, 0, 0); FRAME_COMMANDS_MAX + 1];
+    let error = parse_error(&[operation_with_lengths(1, u32::MAX, 0)], b"k");
+    let message =
+        "command 0 of the frame: its value has 4294967295 bytes; 0 to 1048576 are accepted";
+    assert_eq!(error, message);
+    let error = parse_error(&[operation_with_lengths(1, 0, 1_048_577)], b"k");
+    let message =
+        "command 0 of the frame: its expected value has 1048577 bytes; 0 to 1048576 are accepted";
+    assert_eq!(error, message);
+    let many = vec![operation_with_lengths(1, 0, 0); FRAME_COMMANDS_MAX + 1];
     let error = parse_error(&many, &vec![b'k'; FRAME_COMMANDS_MAX + 1]);
     assert_eq!(error, "16385 commands in one frame; at most 16384 are accepted");
 }
@@ -297,8 +293,7 @@ fn replies_arrive_as_they_were_sent() {
         }
         let buffer = encode_aligned(|out| builder.encode(&head, out));
         assert!(builder.is_empty());
-        let frame = sole_frame(&buffer);
-        let reply = parse_reply(&frame).expect("a reply");
+        let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
         assert_eq!((reply.head, reply.detail, reply.len()), (head, "", answers.len()));
         let read = reply.answers().map(|(answer, value)| (answer, value.to_vec()));
         assert!(read.eq(answers));
@@ -313,8 +308,7 @@ fn a_refusal_says_why_and_drops_the_answers() {
     let long = "ü".repeat(2_000);
     for (detail, read) in [(None, ""), (Some("why"), "why"), (Some(&*long), &long[..1024])] {
         let buffer = encode_aligned(|out| builder.encode_refusal(&head, detail, out));
-        let frame = sole_frame(&buffer);
-        let reply = parse_reply(&frame).expect("a reply");
+        let reply = parse_reply(&sole_frame(&buffer)).expect("a reply");
         assert_eq!((reply.head, reply.detail, reply.is_empty()), (head, read, true));
     }
 }
@@ -357,11 +351,9 @@ fn a_reply_with_inconsistent_lengths_is_rejected() {
     let mut encoder = FrameEncoder::default();
     let body = encoder.body();
     let answers = [OK_ANSWER.to_schema(4), OK_ANSWER.to_schema(1 << 20)];
-    let args = schema::ReplyArgs {
-        answers: Some(body.create_vector(&answers)),
-        data: Some(body.create_vector(b"four")),
-        ..Default::default()
-    };
+    let answers = Some(body.create_vector(&answers));
+    let data = Some(body.create_vector(b"four"));
+    let args = schema::ReplyArgs { answers, data, ..Default::default() };
     let root = schema::Reply::create(body, &args);
     let buffer = encode_aligned(|out| encoder.finish(FrameKind::Reply, root, out));
     let error = parse_reply(&sole_frame(&buffer)).expect_err("forged");
@@ -393,9 +385,8 @@ fn a_frame_sealed_in_place_has_the_bytes_of_one_that_is_encoded() {
                 Operation { sequence, kind: OperationKind::Call, flags: 0, key, value, expected };
             whole.push(&operation);
             let (value, rest) = value.split_at(random.usize(..=value.len()));
-            builder.push_with_value_tail(&Operation { value, ..operation }, rest.len(), |out| {
-                out.extend(rest);
-            });
+            let head = Operation { value, ..operation };
+            builder.push_with_value_tail(&head, rest.len(), |out| out.extend(rest));
         }
         if random.bool() {
             whole.make_atomic();

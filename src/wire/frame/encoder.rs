@@ -13,10 +13,14 @@ use super::{ALIGNMENT, FrameKind, HEADER_CHECKSUMMED_BYTES, HEADER_LEN, Header};
 /// If `out` ends in the middle of a frame.
 pub fn append_frame(kind: FrameKind, body: &[u8], out: &mut Vec<u8>) {
     out.reserve(HEADER_LEN + body.len().next_multiple_of(ALIGNMENT));
-    append_with(kind, out, |out| out.extend_from_slice(body));
+    append_frame_with(kind, out, |out| out.extend_from_slice(body));
 }
 
-pub(crate) fn append_with(kind: FrameKind, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+pub(crate) fn append_frame_with(
+    kind: FrameKind,
+    out: &mut Vec<u8>,
+    write: impl FnOnce(&mut Vec<u8>),
+) {
     let start = out.len();
     assert!(start.is_multiple_of(ALIGNMENT), "{start} bytes are not whole frames");
     // Most buffers hold a single small frame, so one allocation is usually enough.

@@ -104,16 +104,9 @@ fn the_handshake_encoding_is_stable() {
         address: None,
     };
     let map = Some((7, vec![1, 2, 3]));
-    let to_peer = PeerHelloReply {
-        protocol,
-        cluster,
-        node,
-        incarnation,
-        smp: 4,
-        refusal,
-        map,
-        ..PeerHelloReply::default()
-    };
+    let defaults = PeerHelloReply::default();
+    let to_peer =
+        PeerHelloReply { protocol, cluster, node, incarnation, smp: 4, refusal, map, ..defaults };
     let replaced = vec![Replaced { node: NodeId(3), incarnation, generation: 1 }];
     let ping = Ping { number: 9, replaced, ..Ping::default() };
     let frames = [

@@ -17,20 +17,17 @@ fn a_map_arrives_as_it_was_sent() {
 fn the_largest_map_passes() {
     let mut view = sample_map();
     let (members, slots) = (view.groups[0].members.clone(), 0..SLOT_COUNT);
-    view.nodes = (1..=64)
-        .map(|id| NodeView { node: NodeId(id), client_address: "[::1]:7000".into(), smp: 256 })
-        .collect();
-    view.groups = (1..=16_384)
-        .map(|id| GroupView {
-            group: GroupId(id),
-            members: members.clone(),
-            leader: NodeId(1),
-            other_leaders: members[1..].to_vec(),
-        })
-        .collect();
-    view.slots = slots
-        .map(|slot| SlotRun { first: slot, last: slot, group: GroupId(u32::from(slot) + 1) })
-        .collect();
+    let node = |id| NodeView { node: NodeId(id), client_address: "[::1]:7000".into(), smp: 256 };
+    view.nodes = (1..=64).map(node).collect();
+    let group = |id| GroupView {
+        group: GroupId(id),
+        members: members.clone(),
+        leader: NodeId(1),
+        other_leaders: members[1..].to_vec(),
+    };
+    view.groups = (1..=16_384).map(group).collect();
+    let run = |slot: u16| SlotRun { first: slot, last: slot, group: GroupId(u32::from(slot) + 1) };
+    view.slots = slots.map(run).collect();
     let buffer = encode_aligned(|out| view.encode(42, out));
     let frame = sole_frame(&buffer);
     assert!(frame.body.len() <= sunstar_base::limits::CLIENT_FRAME_BODY_MAX);

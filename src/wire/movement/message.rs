@@ -3,9 +3,11 @@
 use sunstar_base::{GroupId, Index, NodeId, Slot};
 use sunstar_placement::SlotInventory;
 
-use super::{Fields, SlotAssignment, parse_groups, parse_held_ranges, parse_slot, read_ranges};
+use super::{
+    AllFields, SlotAssignment, parse_groups, parse_held_slot_ranges, parse_ranges, parse_slot,
+};
 use crate::WireError;
-use crate::error::verified_root;
+use crate::error::verify_flatbuffer;
 use crate::frame::{Frame, FrameKind};
 use crate::generated::movement as schema;
 use crate::map::SlotRun;
@@ -90,13 +92,13 @@ pub enum Message<'a> {
         bytes: &'a [u8],
     },
     /// The source group has lost track of this transfer, which must restart.
-    ArrivalUnknown {
+    SourceForgotTransfer {
         /// The shard map epoch of the migration.
         epoch: u64,
         /// The migrating slot.
         slot: Slot,
         /// The log index that identifies this transfer of the slot.
-        transfer_id: Index,
+        transfer: Index,
     },
     /// Asks the destination group whether it serves these slots yet.
     TakenAsked {
@@ -155,29 +157,29 @@ pub enum Message<'a> {
         round: u64,
     },
     /// A group's list of its slots for disaster recovery. It answers `Census`; a halted group also sends it unprompted.
-    Inventory(InventoryReport),
+    Inventory(SlotInventoryReport),
     /// The meta group's decision on which slots the group serves after a recovery.
     Award(SlotAssignment),
 }
 
 /// A group's report of its slots during disaster recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InventoryReport {
+pub struct SlotInventoryReport {
     /// The reporting group.
     pub group: GroupId,
     /// The shard map epoch that the group has reached.
     pub epoch: u64,
     /// The epoch of the shard map at the group's leader.
     pub map_epoch: u64,
-    /// The round of disaster recovery for which the group's slot migrations are halted; 0 if none.
+    /// The number of the disaster recovery attempt that has paused this group's slot migrations; 0 if none has.
     pub round: u64,
-    /// The index of the log entry that halted the group's slot migrations for recovery; 0 if they are not halted.
-    pub halt_index: Index,
+    /// The index of the log entry that paused the group's slot migrations after a forced quorum recovery, or 0.
+    pub migration_halt_log_index: Index,
     /// The groups that were declared lost when this group was recovered.
     pub lost_groups: Vec<GroupId>,
     /// The group's slots and their states; no slots are listed unless it is halted.
     pub inventory: SlotInventory,
-    /// The group's prepared transactions and decisions (`txn::traces`); empty unless it is halted.
+    /// The group's two-phase commit records (`txn::traces`). Empty unless a quorum recovery has halted the group.
     pub txn_records: Vec<u8>,
 }
 
@@ -187,67 +189,68 @@ impl Message<'_> {
         self.to_wire_fields().encode(FrameKind::Movement, out);
     }
 
-    fn to_wire_fields(&self) -> Fields<'_> {
+    fn to_wire_fields(&self) -> AllFields<'_> {
         use schema::Kind;
-        let none = Fields::default();
+        let none = AllFields::default();
         match *self {
             Message::TransitionWanted { group, epoch } => {
-                Fields { kind: Kind::TransitionWanted, epoch, group, ..none }
+                AllFields { kind: Kind::TransitionWanted, epoch, group, ..none }
             }
             Message::Transition { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
-                Fields { kind: Kind::Transition, epoch, gained, lost, ..none }
+                AllFields { kind: Kind::Transition, epoch, gained, lost, ..none }
             }
             Message::Pull { epoch, group, slot, transfer: name, chunk: next, quota: room } => {
-                Fields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
+                AllFields { kind: Kind::Pull, epoch, group, slot, name, next, room, ..none }
             }
             // `SlotQueued` is encoded as a `RoomWanted` for 0 bytes, which is harmless to older releases.
             Message::SlotQueued { epoch, slot } => {
-                Fields { kind: Kind::RoomWanted, epoch, slot, ..none }
+                AllFields { kind: Kind::RoomWanted, epoch, slot, ..none }
             }
             Message::RoomWanted { epoch, slot, transfer: name, bytes: room } => {
-                Fields { kind: Kind::RoomWanted, epoch, slot, name, room, ..none }
+                AllFields { kind: Kind::RoomWanted, epoch, slot, name, room, ..none }
             }
             Message::PieceSent { epoch, slot, transfer: arrival, bytes } => {
-                Fields { kind: Kind::PieceSent, epoch, slot, name: arrival, data: bytes, ..none }
+                AllFields { kind: Kind::PieceSent, epoch, slot, name: arrival, data: bytes, ..none }
             }
-            Message::ArrivalUnknown { epoch, slot, transfer_id: arrival } => {
-                Fields { kind: Kind::ArrivalUnknown, epoch, slot, name: arrival, ..none }
+            Message::SourceForgotTransfer { epoch, slot, transfer: arrival } => {
+                AllFields { kind: Kind::ArrivalUnknown, epoch, slot, name: arrival, ..none }
             }
             Message::TakenAsked { epoch, group, ref slots } => {
-                Fields { kind: Kind::TakenAsked, epoch, group, lost: slots, ..none }
+                AllFields { kind: Kind::TakenAsked, epoch, group, lost: slots, ..none }
             }
             Message::Offer { epoch, group, ref slots } => {
-                Fields { kind: Kind::Offer, epoch, group, lost: slots, ..none }
+                AllFields { kind: Kind::Offer, epoch, group, lost: slots, ..none }
             }
             Message::Refused { epoch, ref slots } => {
-                Fields { kind: Kind::Refused, epoch, gained: slots, ..none }
+                AllFields { kind: Kind::Refused, epoch, gained: slots, ..none }
             }
             Message::LinkBroken { node, unreachable } => {
                 let data = unreachable.as_flattened();
-                Fields { kind: Kind::LinkBroken, name: Index(node.0), data, ..none }
+                AllFields { kind: Kind::LinkBroken, name: Index(node.0), data, ..none }
             }
             Message::DiskHasRoom { node } => {
-                Fields { kind: Kind::DiskHasRoom, name: Index(node.0), ..none }
+                AllFields { kind: Kind::DiskHasRoom, name: Index(node.0), ..none }
             }
             Message::DiskFull { node } => {
-                Fields { kind: Kind::DiskFull, name: Index(node.0), ..none }
+                AllFields { kind: Kind::DiskFull, name: Index(node.0), ..none }
             }
             Message::Taken { epoch, ref slots } => {
-                Fields { kind: Kind::Taken, epoch, gained: slots, ..none }
+                AllFields { kind: Kind::Taken, epoch, gained: slots, ..none }
             }
             Message::Progress { group, epoch, members_epoch, incoming, outgoing } => {
                 let (kind, name) = (Kind::Progress, Index(members_epoch));
-                Fields { kind, epoch, group, name, arriving: incoming, leaving: outgoing, ..none }
+                let (arriving, leaving) = (incoming, outgoing);
+                AllFields { kind, epoch, group, name, arriving, leaving, ..none }
             }
-            Message::Census { round } => Fields { kind: Kind::Census, next: round, ..none },
+            Message::Census { round } => AllFields { kind: Kind::Census, next: round, ..none },
             Message::Award(ref assignment) => assignment.to_wire_fields(Kind::Award),
-            Message::Inventory(ref it) => Fields {
+            Message::Inventory(ref it) => AllFields {
                 kind: Kind::Inventory,
                 group: it.group,
                 epoch: it.epoch,
                 room: it.map_epoch,
                 next: it.round,
-                name: it.halt_index,
+                name: it.migration_halt_log_index,
                 groups: &it.lost_groups,
                 arriving: it.inventory.is_force_recovered.into(),
                 holdings: &it.inventory.ranges,
@@ -255,7 +258,7 @@ impl Message<'_> {
                 ..none
             },
             Message::DoneByHand { command } => {
-                Fields { kind: Kind::DoneByHand, data: command, ..none }
+                AllFields { kind: Kind::DoneByHand, data: command, ..none }
             }
         }
     }
@@ -267,49 +270,46 @@ impl Message<'_> {
 /// As for [`parse_order`](super::parse_order).
 pub fn parse_message<'a>(frame: &Frame<'a>) -> Result<Option<Message<'a>>, WireError> {
     use schema::Kind;
-    let step = verified_root::<schema::Step<'_>>(frame.body_of_kind(FrameKind::Movement)?)?;
+    let step =
+        verify_flatbuffer::<schema::Step<'_>>(frame.body_if_kind_matches(FrameKind::Movement)?)?;
     let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
-    let (group, chunk) = (GroupId(step.group()), step.next());
+    let (group, node) = (GroupId(step.group()), NodeId(name.0));
+    let (chunk, room) = (step.next(), step.room());
     let data = step.data().map_or(&[][..], |data| data.bytes());
+    let (gained, lost) = (|| parse_ranges(step.gained()), || parse_ranges(step.lost()));
     Ok(Some(match step.kind() {
         Kind::TransitionWanted => Message::TransitionWanted { group, epoch },
         Kind::Transition => {
-            let (gained_slots, lost_slots) =
-                (read_ranges(step.gained())?, read_ranges(step.lost())?);
-            Message::Transition { epoch, gained_slots, lost_slots }
+            Message::Transition { epoch, gained_slots: gained()?, lost_slots: lost()? }
         }
-        Kind::Pull => {
-            Message::Pull { epoch, group, slot, transfer: name, chunk, quota: step.room() }
-        }
-        Kind::RoomWanted if step.room() == 0 => Message::SlotQueued { epoch, slot },
-        Kind::RoomWanted => Message::RoomWanted { epoch, slot, transfer: name, bytes: step.room() },
+        Kind::Pull => Message::Pull { epoch, group, slot, transfer: name, chunk, quota: room },
+        Kind::RoomWanted if room == 0 => Message::SlotQueued { epoch, slot },
+        Kind::RoomWanted => Message::RoomWanted { epoch, slot, transfer: name, bytes: room },
         Kind::PieceSent => Message::PieceSent { epoch, slot, transfer: name, bytes: data },
-        Kind::ArrivalUnknown => Message::ArrivalUnknown { epoch, slot, transfer_id: name },
-        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: read_ranges(step.lost())? },
-        Kind::Offer => Message::Offer { epoch, group, slots: read_ranges(step.lost())? },
-        Kind::Refused => Message::Refused { epoch, slots: read_ranges(step.gained())? },
-        Kind::Taken => Message::Taken { epoch, slots: read_ranges(step.gained())? },
+        Kind::ArrivalUnknown => Message::SourceForgotTransfer { epoch, slot, transfer: name },
+        Kind::TakenAsked => Message::TakenAsked { epoch, group, slots: lost()? },
+        Kind::Offer => Message::Offer { epoch, group, slots: lost()? },
+        Kind::Refused => Message::Refused { epoch, slots: gained()? },
+        Kind::Taken => Message::Taken { epoch, slots: gained()? },
         Kind::Progress => {
             let (incoming, outgoing) = (step.arriving(), step.leaving());
             Message::Progress { group, epoch, members_epoch: name.0, incoming, outgoing }
         }
-        Kind::LinkBroken => {
-            Message::LinkBroken { node: NodeId(name.0), unreachable: data.as_chunks().0 }
-        }
-        Kind::DiskHasRoom => Message::DiskHasRoom { node: NodeId(name.0) },
-        Kind::DiskFull => Message::DiskFull { node: NodeId(name.0) },
+        Kind::LinkBroken => Message::LinkBroken { node, unreachable: data.as_chunks().0 },
+        Kind::DiskHasRoom => Message::DiskHasRoom { node },
+        Kind::DiskFull => Message::DiskFull { node },
         Kind::Census => Message::Census { round: chunk },
         Kind::Award => Message::Award(SlotAssignment::decode(&step)?),
-        Kind::Inventory => Message::Inventory(InventoryReport {
+        Kind::Inventory => Message::Inventory(SlotInventoryReport {
             group,
             epoch,
-            map_epoch: step.room(),
+            map_epoch: room,
             round: chunk,
-            halt_index: name,
+            migration_halt_log_index: name,
             lost_groups: parse_groups(&step)?,
             inventory: SlotInventory {
                 is_force_recovered: step.arriving() > 0,
-                ranges: parse_held_ranges(&step)?,
+                ranges: parse_held_slot_ranges(&step)?,
             },
             txn_records: data.to_vec(),
         }),

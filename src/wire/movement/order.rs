@@ -2,9 +2,9 @@
 
 use sunstar_base::{ClusterVersion, GroupId, Index, Slot};
 
-use super::{Fields, parse_groups, parse_slot, read_ranges};
+use super::{AllFields, parse_groups, parse_ranges, parse_slot};
 use crate::WireError;
-use crate::error::verified_root;
+use crate::error::verify_flatbuffer;
 use crate::frame::{Frame, FrameKind, scan_trusted};
 use crate::generated::movement as schema;
 use crate::map::SlotRun;
@@ -29,8 +29,8 @@ pub enum Order<'a> {
         /// The new shard map epoch.
         epoch: u64,
         /// The shard map epoch in which the group was created.
-        created_epoch: u64,
-        /// All slots that the group will own, with their likely current holders; group 0 if unknown.
+        group_creation_epoch: u64,
+        /// All slots that the group will own, each with the group that probably has it now (0 if that is unknown).
         owned_slots: Vec<SlotRun>,
         /// The other slots that the group holds or awaits, with their new owners.
         lost_slots: Vec<SlotRun>,
@@ -70,7 +70,7 @@ pub enum Order<'a> {
         /// The migrating slot.
         slot: Slot,
         /// The log index that identifies this transfer of the slot.
-        transfer_id: Index,
+        transfer: Index,
     },
     /// Stops serving an outgoing slot.
     Freeze {
@@ -93,7 +93,7 @@ pub enum Order<'a> {
         /// The shard map epoch whose membership change the group has completed.
         epoch: u64,
     },
-    /// A command of the shard master. In the meta group only.
+    /// A command for the shard master. It appears only in the log of group 0, which stores the shard map.
     Govern {
         /// The encoded command (`schema/map.fbs`); empty for a mere query.
         command: &'a [u8],
@@ -109,14 +109,13 @@ pub enum Order<'a> {
     FoundMaster {
         /// The map of the first epoch: see `schema/map.fbs`.
         map: &'a [u8],
-        /// `Some` if later leaders should give the new cluster a placement policy; the value says whether that policy
-        /// rebalances.
+        /// Whether the new cluster's placement policy, which later leaders set, rebalances; `None` to set no policy.
         auto_rebalance: Option<bool>,
     },
-    /// Raises the group's cluster version from the next log entry on, unless another shard map epoch has begun. It is
-    /// the only command in its entry.
+    /// Upgrades the group to cluster version `version`, from the next log entry on. Ignored if the shard map is
+    /// no longer at `epoch`. It is the only command in its entry.
     Raise {
-        /// The shard master's current epoch; 0 for other groups.
+        /// The current shard map epoch if this entry is in the shard master's log; 0 in any other group's log.
         epoch: u64,
         /// The new cluster version.
         version: ClusterVersion,
@@ -141,9 +140,9 @@ pub enum Order<'a> {
         /// The groups that the operator has declared to have no replica left.
         lost_groups: Vec<GroupId>,
     },
-    /// Halts all slot migration during disaster recovery, until `Settle` assigns the group its slots.
+    /// Stops the group's slot migrations after a lost quorum, until a `Settle` entry says which slots it owns.
     Halt {
-        /// The round of disaster recovery that halts the slot migrations.
+        /// The number of the recovery attempt, after a lost quorum, for which slot migrations are paused.
         round: u64,
     },
     /// Assigns the group its slots after disaster recovery, and resumes the migrations that `Halt` stopped.
@@ -173,20 +172,21 @@ pub struct SlotAssignment {
     /// The round of disaster recovery that made this assignment.
     pub round: u64,
     /// The index of the log entry that halted the group's slot migrations for this round of disaster recovery.
-    pub halt_index: Index,
+    pub migration_halt_log_index: Index,
     /// All slots that the group must serve.
     pub slots: Vec<SlotRun>,
 }
 
 impl SlotAssignment {
-    pub(super) fn to_wire_fields(&self, kind: schema::Kind) -> Fields<'_> {
-        let Self { epoch, round: next, halt_index: name, slots: ref gained } = *self;
-        Fields { kind, epoch, name, next, gained, ..Fields::default() }
+    pub(super) fn to_wire_fields(&self, kind: schema::Kind) -> AllFields<'_> {
+        let Self { epoch, round: next, migration_halt_log_index: name, slots: ref gained } = *self;
+        AllFields { kind, epoch, name, next, gained, ..AllFields::default() }
     }
 
     pub(super) fn decode(step: &schema::Step<'_>) -> Result<Self, WireError> {
-        let (epoch, round, halt_index) = (step.epoch(), step.next(), Index(step.name()));
-        Ok(Self { epoch, round, halt_index, slots: read_ranges(step.gained())? })
+        let (epoch, round, migration_halt_log_index) =
+            (step.epoch(), step.next(), Index(step.name()));
+        Ok(Self { epoch, round, migration_halt_log_index, slots: parse_ranges(step.gained())? })
     }
 }
 
@@ -196,24 +196,20 @@ impl Order<'_> {
     pub const ADVANCE_TIME: Order<'static> = Order::Evict { victims: &[] };
 
     /// Whether an entry with this payload is [`Self::ADVANCE_TIME`].
-    pub fn only_advances_time(payload: &[u8]) -> bool {
+    pub fn is_advance_time_entry(payload: &[u8]) -> bool {
         matches!(Self::parse_small_entry(payload), Some(Order::Evict { victims: [] }))
     }
 
     /// Returns the cluster version to which an entry with this payload raises its group, if any. Cheap for most entries.
-    pub fn raised_version(payload: &[u8]) -> Option<ClusterVersion> {
-        match Self::parse_small_entry(payload)? {
-            Order::Raise { version, .. } => Some(version),
-            _ => None,
-        }
+    pub fn new_cluster_version(payload: &[u8]) -> Option<ClusterVersion> {
+        let Order::Raise { version, .. } = Self::parse_small_entry(payload)? else { return None };
+        Some(version)
     }
 
-    /// Returns the offset from log entry timestamps to wall time, if an entry with this payload sets it.
+    /// If `payload` is a `SetDate` command, returns its offset in µs, which converts log timestamps to wall-clock time.
     pub fn wall_time_offset(payload: &[u8]) -> Option<i64> {
-        match Self::parse_small_entry(payload)? {
-            Order::SetDate { offset_micros } => Some(offset_micros),
-            _ => None,
-        }
+        let order = Self::parse_small_entry(payload)?;
+        if let Order::SetDate { offset_micros } = order { Some(offset_micros) } else { None }
     }
 
     fn parse_small_entry(payload: &[u8]) -> Option<Order<'_>> {
@@ -233,74 +229,72 @@ impl Order<'_> {
         let start = out.len();
         self.to_wire_fields().encode(FrameKind::Order, out);
         let is_small = out.len() - start <= SMALL_ENTRY_BYTES_MAX;
-        if matches!(
-            self,
-            Order::Raise { .. } | Order::SetDate { .. } | Order::Evict { victims: [] }
-        ) {
+        if let Order::Raise { .. } | Order::SetDate { .. } | Order::Evict { victims: [] } = self {
             assert!(is_small, "`parse_small_entry` would overlook {self:?}");
         }
     }
 
-    fn to_wire_fields(&self) -> Fields<'_> {
+    fn to_wire_fields(&self) -> AllFields<'_> {
         use schema::Kind;
-        let none = Fields::default();
+        let none = AllFields::default();
         match *self {
             Order::BeginEpoch { epoch, gained_slots: ref gained, lost_slots: ref lost } => {
-                Fields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
+                AllFields { kind: Kind::BeginEpoch, epoch, gained, lost, ..none }
             }
-            Order::Adopt { epoch, created_epoch, ref owned_slots, lost_slots: ref lost } => {
-                let (next, gained) = (created_epoch, owned_slots);
-                Fields { kind: Kind::Adopt, epoch, next, gained, lost, ..none }
+            Order::Adopt { epoch, group_creation_epoch, ref owned_slots, lost_slots: ref lost } => {
+                let (next, gained) = (group_creation_epoch, owned_slots);
+                AllFields { kind: Kind::Adopt, epoch, next, gained, lost, ..none }
             }
             Order::Recovered { lost_groups: ref groups } => {
-                Fields { kind: Kind::Recovered, groups, ..none }
+                AllFields { kind: Kind::Recovered, groups, ..none }
             }
-            Order::Halt { round } => Fields { kind: Kind::Halt, next: round, ..none },
+            Order::Halt { round } => AllFields { kind: Kind::Halt, next: round, ..none },
             Order::Settle(ref assignment) => assignment.to_wire_fields(Kind::Settle),
             Order::Reconcile {
                 epoch,
                 map: data,
-                ref lost_groups,
-                ref suspect_slots,
-                ref emptied_slots,
+                lost_groups: ref groups,
+                suspect_slots: ref gained,
+                emptied_slots: ref lost,
                 torn_slots: ref torn,
             } => {
-                let (groups, gained, lost) = (lost_groups, suspect_slots, emptied_slots);
-                Fields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, torn, ..none }
+                AllFields { kind: Kind::Reconcile, epoch, data, groups, gained, lost, torn, ..none }
             }
-            Order::Expect { ref slots } => Fields { kind: Kind::Expect, gained: slots, ..none },
+            Order::Expect { ref slots } => AllFields { kind: Kind::Expect, gained: slots, ..none },
             Order::Thaw { slot, freeze_index } => {
-                Fields { kind: Kind::Thaw, slot, name: freeze_index, ..none }
+                AllFields { kind: Kind::Thaw, slot, name: freeze_index, ..none }
             }
             Order::Piece { epoch, bytes } => {
-                Fields { kind: Kind::Piece, epoch, data: bytes, ..none }
+                AllFields { kind: Kind::Piece, epoch, data: bytes, ..none }
             }
             Order::Serve { epoch, slot, transfer } => {
-                Fields { kind: Kind::Serve, epoch, slot, name: transfer, ..none }
+                AllFields { kind: Kind::Serve, epoch, slot, name: transfer, ..none }
             }
-            Order::RestartArrival { epoch, slot, transfer_id } => {
-                Fields { kind: Kind::RestartArrival, epoch, slot, name: transfer_id, ..none }
+            Order::RestartArrival { epoch, slot, transfer: transfer_id } => {
+                AllFields { kind: Kind::RestartArrival, epoch, slot, name: transfer_id, ..none }
             }
-            Order::Freeze { epoch, slot } => Fields { kind: Kind::Freeze, epoch, slot, ..none },
+            Order::Freeze { epoch, slot } => AllFields { kind: Kind::Freeze, epoch, slot, ..none },
             Order::Drop { epoch, slot, freeze_index } => {
-                Fields { kind: Kind::Drop, epoch, slot, name: freeze_index, ..none }
+                AllFields { kind: Kind::Drop, epoch, slot, name: freeze_index, ..none }
             }
-            Order::MembersSettled { epoch } => Fields { kind: Kind::MembersSettled, epoch, ..none },
+            Order::MembersSettled { epoch } => {
+                AllFields { kind: Kind::MembersSettled, epoch, ..none }
+            }
             Order::SetUsers { version, table } => {
-                Fields { kind: Kind::SetUsers, next: version, data: table, ..none }
+                AllFields { kind: Kind::SetUsers, next: version, data: table, ..none }
             }
             Order::FoundMaster { map, auto_rebalance } => {
                 let next = auto_rebalance.map_or(0, |auto_rebalance| 1 + u64::from(auto_rebalance));
-                Fields { kind: Kind::FoundMaster, data: map, next, ..none }
+                AllFields { kind: Kind::FoundMaster, data: map, next, ..none }
             }
-            Order::Govern { command } => Fields { kind: Kind::Govern, data: command, ..none },
+            Order::Govern { command } => AllFields { kind: Kind::Govern, data: command, ..none },
             Order::SetDate { offset_micros } => {
-                Fields { kind: Kind::SetDate, next: offset_micros.cast_unsigned(), ..none }
+                AllFields { kind: Kind::SetDate, next: offset_micros.cast_unsigned(), ..none }
             }
-            Order::Evict { victims } => Fields { kind: Kind::Evict, data: victims, ..none },
-            Order::AddLane { lane } => Fields { kind: Kind::AddLane, group: lane, ..none },
+            Order::Evict { victims } => AllFields { kind: Kind::Evict, data: victims, ..none },
+            Order::AddLane { lane } => AllFields { kind: Kind::AddLane, group: lane, ..none },
             Order::Raise { epoch, version } => {
-                Fields { kind: Kind::Raise, epoch, version: version.0, ..none }
+                AllFields { kind: Kind::Raise, epoch, version: version.0, ..none }
             }
         }
     }
@@ -312,17 +306,19 @@ impl Order<'_> {
 /// If the frame is of another kind or malformed, or has an invalid slot or too many slot ranges.
 pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError> {
     use schema::Kind;
-    let step = verified_root::<schema::Step<'_>>(frame.body_of_kind(FrameKind::Order)?)?;
+    let step =
+        verify_flatbuffer::<schema::Step<'_>>(frame.body_if_kind_matches(FrameKind::Order)?)?;
     let (epoch, name, slot) = (step.epoch(), Index(step.name()), parse_slot(&step)?);
     let data = step.data().map_or(&[][..], |data| data.bytes());
     let next = step.next();
-    let (gained, lost) = (|| read_ranges(step.gained()), || read_ranges(step.lost()));
+    let (gained, lost) = (|| parse_ranges(step.gained()), || parse_ranges(step.lost()));
     Ok(Some(match step.kind() {
         Kind::BeginEpoch => {
             Order::BeginEpoch { epoch, gained_slots: gained()?, lost_slots: lost()? }
         }
         Kind::Adopt => {
-            Order::Adopt { epoch, created_epoch: next, owned_slots: gained()?, lost_slots: lost()? }
+            let (owned_slots, lost_slots) = (gained()?, lost()?);
+            Order::Adopt { epoch, group_creation_epoch: next, owned_slots, lost_slots }
         }
         Kind::Recovered => Order::Recovered { lost_groups: parse_groups(&step)? },
         Kind::Halt => Order::Halt { round: next },
@@ -333,13 +329,13 @@ pub fn parse_order<'a>(frame: &Frame<'a>) -> Result<Option<Order<'a>>, WireError
             lost_groups: parse_groups(&step)?,
             suspect_slots: gained()?,
             emptied_slots: lost()?,
-            torn_slots: read_ranges(step.torn())?,
+            torn_slots: parse_ranges(step.torn())?,
         },
         Kind::Expect => Order::Expect { slots: gained()? },
         Kind::Thaw => Order::Thaw { slot, freeze_index: name },
         Kind::Piece => Order::Piece { epoch, bytes: data },
         Kind::Serve => Order::Serve { epoch, slot, transfer: name },
-        Kind::RestartArrival => Order::RestartArrival { epoch, slot, transfer_id: name },
+        Kind::RestartArrival => Order::RestartArrival { epoch, slot, transfer: name },
         Kind::Freeze => Order::Freeze { epoch, slot },
         Kind::Drop => Order::Drop { epoch, slot, freeze_index: name },
         Kind::MembersSettled => Order::MembersSettled { epoch },

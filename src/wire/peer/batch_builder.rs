@@ -5,7 +5,9 @@ use sunstar_base::limits::PEER_FRAME_BODY_MAX;
 use sunstar_base::{Bytes, GroupId, Index, Term};
 
 use super::packed::{AcknowledgementRow, ClockRow, EntriesRow, EntryRow};
-use super::{HashMessage, PeerBody, PeerClock, PeerEntry, PeerVersions, SharedEntry, UsersMessage};
+use super::{
+    PeerBody, PeerClock, PeerEntry, PeerVersions, SharedEntry, StateHashMessage, UsersMessage,
+};
 use crate::flat::{Field, append_flat_frame};
 use crate::frame::{FrameEncoder, FrameKind, HEADER_LEN};
 use crate::generated::peer::{
@@ -31,11 +33,11 @@ pub struct PeerBatchBuilder {
     payload_bytes: usize,
     acknowledgements: Vec<AcknowledgementRow>,
     clocks: Vec<ClockRow>,
-    /// The body under construction, which holds the messages other than appends and acknowledgements.
+    /// Encodes the batch's messages, except for Raft appends and their acknowledgements, which are kept separately.
     encoder: FrameEncoder,
     /// The offsets of the messages in `encoder`; empty between frames.
     messages: Vec<WIPOffset<schema::Message<'static>>>,
-    versions: PeerVersions,
+    cluster_versions: PeerVersions,
     users_version: u64,
 }
 
@@ -58,8 +60,8 @@ impl PeerBatchBuilder {
     }
 
     /// Sets the cluster versions that later frames report.
-    pub fn set_versions(&mut self, versions: PeerVersions) {
-        self.versions = versions;
+    pub fn set_cluster_versions(&mut self, versions: PeerVersions) {
+        self.cluster_versions = versions;
     }
 
     /// Sets the version of the ACL user table that later frames report.
@@ -149,22 +151,17 @@ impl PeerBatchBuilder {
             self.payloads.push(payload);
         }
         let count = u32::try_from(self.entries.len() - before).expect("a frame's entries");
-        let row = schema::Entries::new(
-            term.0,
-            head.previous_index.0,
-            head.previous_term.0,
-            head.commit_index.0,
-            group.0,
-            count,
-        );
+        let AppendHead { previous_index, previous_term, commit_index: Index(commit) } = head;
+        let row =
+            schema::Entries::new(term.0, previous_index.0, previous_term.0, commit, group.0, count);
         self.appends.push(row.0);
     }
 
     /// Adds a sample of this node's clocks.
     pub fn push_clock(&mut self, clock: PeerClock) {
-        let PeerClock { group, log_time, wall_time, clock } = clock;
+        let PeerClock { group, log_time, wall_time, monotonic_time } = clock;
         let log_time = log_time.unwrap_or_default();
-        self.clocks.push(schema::Clock::new(log_time.0, wall_time.0, clock.0, group.0).0);
+        self.clocks.push(schema::Clock::new(log_time.0, wall_time.0, monotonic_time.0, group.0).0);
     }
 
     /// Appends the frame to `out` if there is anything to send, and clears the builder.
@@ -195,15 +192,16 @@ impl PeerBatchBuilder {
     }
 
     fn finish_appends_and_acks(&self, out: &mut Vec<u8>) {
+        let clocks = &self.clocks;
         let fields = [
             Field::bytes(&[]),
             Field::from_structs(&self.appends),
             Field::from_structs(&self.entries),
             Field::ChunkedBytes(&self.payloads),
             Field::from_structs(&self.acknowledgements),
-            Field::U8(self.versions.newest.0),
-            Field::U8(self.versions.in_force.0),
-            if self.clocks.is_empty() { Field::Absent } else { Field::from_structs(&self.clocks) },
+            Field::U8(self.cluster_versions.newest.0),
+            Field::U8(self.cluster_versions.in_force.0),
+            if clocks.is_empty() { Field::Absent } else { Field::from_structs(clocks) },
             if self.users_version == 0 { Field::Absent } else { Field::U64(self.users_version) },
         ];
         append_flat_frame(FrameKind::PeerBatch, &fields, out);
@@ -215,26 +213,19 @@ impl PeerBatchBuilder {
             parts => self.encoder.bytes(&parts.iter().map(|it| &**it).collect::<Vec<_>>().concat()),
         });
         let body = self.encoder.body();
-        let messages = Some(body.create_vector(&self.messages));
-        let appends = self.appends.iter().map(|&row| schema::Entries(row));
-        let appends = Some(body.create_vector_from_iter(appends));
-        let entries = self.entries.iter().map(|&row| schema::EntryHead(row));
-        let entries = Some(body.create_vector_from_iter(entries));
-        let acknowledgements = self.acknowledgements.iter();
-        let acknowledgements = acknowledgements.map(|&row| schema::Acknowledgement(row));
-        let acknowledgements = Some(body.create_vector_from_iter(acknowledgements));
-        let (knows, in_force) = (self.versions.newest.0, self.versions.in_force.0);
-        let clocks = self.clocks.iter().map(|&row| schema::Clock(row));
-        let clocks = (clocks.len() > 0).then(|| body.create_vector_from_iter(clocks));
+        let appends = self.appends.iter().copied().map(schema::Entries);
+        let entries = self.entries.iter().copied().map(schema::EntryHead);
+        let acknowledgements = self.acknowledgements.iter().copied().map(schema::Acknowledgement);
+        let clocks = self.clocks.iter().copied().map(schema::Clock);
         let args = schema::PeerBatchArgs {
-            messages,
-            appends,
-            entries,
+            messages: Some(body.create_vector(&self.messages)),
+            appends: Some(body.create_vector_from_iter(appends)),
+            entries: Some(body.create_vector_from_iter(entries)),
             payloads,
-            acknowledgements,
-            knows,
-            in_force,
-            clocks,
+            acknowledgements: Some(body.create_vector_from_iter(acknowledgements)),
+            knows: self.cluster_versions.newest.0,
+            in_force: self.cluster_versions.in_force.0,
+            clocks: (clocks.len() > 0).then(|| body.create_vector_from_iter(clocks)),
             users: self.users_version,
         };
         let root = schema::PeerBatch::create(body, &args);
@@ -310,8 +301,8 @@ fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
             table!(Users, UsersArgs { held, applied, stored, asks, body })
         }
         PeerBody::Room(message) => {
-            let ranks = message.ranks().map(|ranks| encoder.bytes(ranks));
-            table!(Room, RoomArgs { ranks, ..message.schema_args() })
+            let ranks = message.eviction_ranks().map(|ranks| encoder.bytes(ranks));
+            table!(Room, RoomArgs { ranks, ..message.flatbuffer_args() })
         }
         PeerBody::PubSub(body) => table!(PubSub, PubSubArgs { body: Some(encoder.bytes(body)) }),
         PeerBody::Map { epoch, body } => {
@@ -328,13 +319,13 @@ fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
             table!(SnapshotAck, SnapshotAckArgs { transfer, next_offset, failed })
         }
         PeerBody::Survey { request } => table!(Survey, SurveyArgs { request }),
-        PeerBody::SurveyResponse { request, certain, blank, last } => {
+        PeerBody::SurveyResponse { request, certain, blank, last_entry: last } => {
             let (Term(last_term), Index(last_index)) = last.unwrap_or_default();
             let leads = last.is_some();
             let args = SurveyResponseArgs { request, certain, blank, leads, last_term, last_index };
             table!(SurveyResponse, args)
         }
-        PeerBody::State(message) => table!(State, hash_message_args(message)),
+        PeerBody::State(message) => table!(State, state_hash_message_args(message)),
         PeerBody::Append { .. } | PeerBody::AppendResponse { .. } => {
             unreachable!("encoded by others")
         }
@@ -342,15 +333,15 @@ fn encode_body(encoder: &mut FrameEncoder, body: &PeerBody<'_>) -> EncodedBody {
     }
 }
 
-fn hash_message_args(message: HashMessage) -> schema::StateArgs {
+fn state_hash_message_args(message: StateHashMessage) -> schema::StateArgs {
     use schema::StateTopic as Topic;
     let (topic, index, hash) = match message {
-        HashMessage::Ask { index } => (Topic::Ask, index, 0),
-        HashMessage::Answer { index, hash } => (Topic::Answer, index, hash),
-        HashMessage::Quarantined { index } => (Topic::Quarantined, index, 0),
-        HashMessage::Verdict { index, hash } => (Topic::Verdict, index, hash),
-        HashMessage::Undecided { index, hash } => (Topic::Undecided, index, hash),
-        HashMessage::Wants => (Topic::Wants, Index::ZERO, 0),
+        StateHashMessage::Ask { index } => (Topic::Ask, index, 0),
+        StateHashMessage::Answer { index, hash } => (Topic::Answer, index, hash),
+        StateHashMessage::Quarantined { index } => (Topic::Quarantined, index, 0),
+        StateHashMessage::Verdict { index, hash } => (Topic::Verdict, index, hash),
+        StateHashMessage::Undecided { index, hash } => (Topic::Undecided, index, hash),
+        StateHashMessage::Wants => (Topic::Wants, Index::ZERO, 0),
     };
     schema::StateArgs { topic, index: index.0, hash }
 }

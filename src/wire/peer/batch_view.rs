@@ -5,24 +5,24 @@ use sunstar_base::{ClusterVersion, GroupId, Index, Micros, NodeId, Term, Time, W
 
 use super::packed::{ClockRow, PackedMessages};
 use super::{
-    HashMessage, PeerBody, PeerClock, PeerMessage, PeerRefusal, PeerVersions, UsersMessage,
+    PeerBody, PeerClock, PeerMessage, PeerRefusal, PeerVersions, StateHashMessage, UsersMessage,
 };
 use crate::WireError;
-use crate::error::verified_root;
+use crate::error::verify_flatbuffer;
 use crate::flat::FlatTable;
 use crate::frame::{Frame, FrameKind};
-use crate::generated::peer::{self as schema, Body};
+use crate::generated::peer::{self as schema, Body, Message, ProposeResponse};
 
 type TableVector<'a, T> = Vector<'a, ForwardsUOffset<T>>;
-type TablesIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;
+type TableVectorIter<'a, T> = VectorIter<'a, ForwardsUOffset<T>>;
 
 /// A parsed batch of peer messages.
 #[derive(Clone)]
 pub struct PeerBatchView<'a> {
     packed: PackedMessages<'a>,
     /// The messages other than appends and acknowledgements, if any.
-    tables: Option<TableVector<'a, schema::Message<'a>>>,
-    versions: PeerVersions,
+    tables: Option<TableVector<'a, Message<'a>>>,
+    cluster_versions: PeerVersions,
     users_version: u64,
     clocks: &'a [ClockRow],
 }
@@ -39,8 +39,8 @@ impl<'a> PeerBatchView<'a> {
     }
 
     /// Returns the cluster versions that the sender reports.
-    pub const fn versions(&self) -> PeerVersions {
-        self.versions
+    pub const fn cluster_versions(&self) -> PeerVersions {
+        self.cluster_versions
     }
 
     /// The version of the table of users that the sender has.
@@ -54,13 +54,13 @@ impl<'a> PeerBatchView<'a> {
         PeerMessageIter { appends_and_acks: self.packed.clone(), other_messages }
     }
 
-    /// Returns the sender's clock samples, which must be processed after the messages.
+    /// Returns the sending node's clock readings per group. The caller must handle the batch's messages first.
     pub fn clocks(&self) -> impl Iterator<Item = PeerClock> + use<'a> {
         self.clocks.iter().map(|&row| {
             let row = schema::Clock(row);
             let log_time = Some(WallTime(row.log_time())).filter(|&time| time > WallTime(0));
-            let (wall_time, clock) = (WallTime(row.wall()), Time(row.clock()));
-            PeerClock { group: GroupId(row.group()), log_time, wall_time, clock }
+            let (wall_time, monotonic_time) = (WallTime(row.wall()), Time(row.clock()));
+            PeerClock { group: GroupId(row.group()), log_time, wall_time, monotonic_time }
         })
     }
 }
@@ -69,7 +69,7 @@ impl<'a> PeerBatchView<'a> {
 #[derive(Clone)]
 pub struct PeerMessageIter<'a> {
     appends_and_acks: PackedMessages<'a>,
-    other_messages: Option<TablesIter<'a, schema::Message<'a>>>,
+    other_messages: Option<TableVectorIter<'a, Message<'a>>>,
 }
 
 impl<'a> Iterator for PeerMessageIter<'a> {
@@ -93,12 +93,12 @@ fn bytes_or_empty(bytes: Option<Vector<'_, u8>>) -> &[u8] {
 /// # Errors
 /// If the frame is of another kind or malformed, or its payloads add up to more than its size.
 pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, WireError> {
-    let body = frame.body_of_kind(FrameKind::PeerBatch)?;
+    let body = frame.body_if_kind_matches(FrameKind::PeerBatch)?;
     let batch = FlatTable::root(body)?;
     let packed = PackedMessages::parse(&batch)?;
     // Releases that know only cluster version 1 omit the version fields, which then read as 0.
     let version = |field| batch.u8(field).map(|it| ClusterVersion(it).max(ClusterVersion::FIRST));
-    let versions = PeerVersions {
+    let cluster_versions = PeerVersions {
         newest: version(schema::PeerBatch::VT_KNOWS)?,
         in_force: version(schema::PeerBatch::VT_IN_FORCE)?,
     };
@@ -106,18 +106,16 @@ pub fn parse_peer_batch<'a>(frame: &Frame<'a>) -> Result<PeerBatchView<'a>, Wire
     let offsets = batch.required_vector::<{ size_of::<u32>() }>(schema::PeerBatch::VT_MESSAGES)?;
     let clocks = batch.vector(schema::PeerBatch::VT_CLOCKS)?.unwrap_or_default();
     if offsets.is_empty() {
-        return Ok(PeerBatchView { packed, tables: None, versions, users_version, clocks });
+        return Ok(PeerBatchView { packed, tables: None, cluster_versions, users_version, clocks });
     }
-    let messages = verified_root::<schema::PeerBatch<'_>>(body)?.messages();
+    let messages = verify_flatbuffer::<schema::PeerBatch<'_>>(body)?.messages();
     check_payloads(messages, body.len())?;
-    Ok(PeerBatchView { packed, tables: Some(messages), versions, users_version, clocks })
+    Ok(PeerBatchView { packed, tables: Some(messages), cluster_versions, users_version, clocks })
 }
 
-/// Rejects payloads that exceed the frame's size. Each proposal is copied, so shared payloads would multiply in memory.
-fn check_payloads(
-    messages: TableVector<'_, schema::Message<'_>>,
-    present: usize,
-) -> Result<(), WireError> {
+/// Checks that the proposals' payloads add up to no more than the frame's size. A crafted frame could point many
+/// proposals at the same bytes, and each would get its own copy in memory.
+fn check_payloads(messages: TableVector<'_, Message<'_>>, present: usize) -> Result<(), WireError> {
     let proposals = messages.iter().filter_map(|message| message.body_as_propose());
     let claimed = proposals.map(|propose| bytes_or_empty(propose.payload()).len()).sum();
     if claimed <= present { Ok(()) } else { Err(WireError::DataLength { claimed, present }) }
@@ -127,7 +125,7 @@ fn check_payloads(
 const MISSING_BODY_PANIC: &str = "the verifier requires the body that its type names";
 
 /// Parses the body of a message, or returns `None` if the body that its type names is missing.
-fn parse_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>> {
+fn parse_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
     Some(match message.body_type() {
         Body::PreVote => {
             let vote = message.body_as_pre_vote()?;
@@ -191,7 +189,7 @@ fn parse_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>> {
 }
 
 /// Parses a node-level message, as opposed to a message of Raft itself.
-fn parse_non_raft_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>> {
+fn parse_non_raft_body<'a>(message: &Message<'a>) -> Option<PeerBody<'a>> {
     Some(match message.body_type() {
         Body::SnapshotChunk => parse_chunk(&message.body_as_snapshot_chunk()?),
         Body::SnapshotAck => {
@@ -232,7 +230,7 @@ fn parse_non_raft_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>
         }
         Body::Room => super::MemoryMessage::decode(&message.body_as_room()?)
             .map_or(PeerBody::Unknown { kind: Body::Room.0 }, PeerBody::Room),
-        Body::State => parse_hash_message(&message.body_as_state()?),
+        Body::State => parse_state_hash_message(&message.body_as_state()?),
         other => PeerBody::Unknown { kind: other.0 },
     })
 }
@@ -240,27 +238,26 @@ fn parse_non_raft_body<'a>(message: &schema::Message<'a>) -> Option<PeerBody<'a>
 fn parse_survey_response<'a>(response: &schema::SurveyResponse<'_>) -> PeerBody<'a> {
     let last = (Term(response.last_term()), Index(response.last_index()));
     let (request, certain, blank) = (response.request(), response.certain(), response.blank());
-    PeerBody::SurveyResponse { request, certain, blank, last: response.leads().then_some(last) }
+    let last_entry = response.leads().then_some(last);
+    PeerBody::SurveyResponse { request, certain, blank, last_entry }
 }
 
-fn parse_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
+fn parse_state_hash_message<'a>(table: &schema::State<'_>) -> PeerBody<'a> {
     use schema::StateTopic as Topic;
     let (index, hash) = (Index(table.index()), table.hash());
     PeerBody::State(match table.topic() {
-        Topic::Ask => HashMessage::Ask { index },
-        Topic::Answer => HashMessage::Answer { index, hash },
-        Topic::Quarantined => HashMessage::Quarantined { index },
-        Topic::Verdict => HashMessage::Verdict { index, hash },
-        Topic::Undecided => HashMessage::Undecided { index, hash },
-        Topic::Wants => HashMessage::Wants,
+        Topic::Ask => StateHashMessage::Ask { index },
+        Topic::Answer => StateHashMessage::Answer { index, hash },
+        Topic::Quarantined => StateHashMessage::Quarantined { index },
+        Topic::Verdict => StateHashMessage::Verdict { index, hash },
+        Topic::Undecided => StateHashMessage::Undecided { index, hash },
+        Topic::Wants => StateHashMessage::Wants,
         // The message subtype is unknown, because a newer release sent it.
         _ => return PeerBody::Unknown { kind: Body::State.0 },
     })
 }
 
-fn parse_propose_result(
-    response: &schema::ProposeResponse<'_>,
-) -> Result<(Term, Index), PeerRefusal> {
+fn parse_propose_result(response: &ProposeResponse<'_>) -> Result<(Term, Index), PeerRefusal> {
     match response.refusal().0 {
         0 => Ok((Term(response.term()), Index(response.index()))),
         reason => {

@@ -4,7 +4,8 @@ use sunstar_base::Index;
 
 use crate::generated::peer::{self as schema, RoomArgs, RoomTopic as Topic};
 
-/// A message about memory for a group's state. Sizes are in bytes, and cover the whole state unless they are named `data`.
+/// A message about reserving memory for a group. Sizes are in bytes, and refer to the whole state machine except in
+/// fields with `data` in their names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryMessage<'a> {
     /// A leader asks a member to reserve memory.
@@ -25,7 +26,7 @@ pub enum MemoryMessage<'a> {
     },
     /// A member's node seems to be over its memory limit, and asks the leader for the group's usage.
     Survey {
-        /// The request's number, which increases per core.
+        /// The request's sequence number. Each sending core counts its own requests.
         number: u64,
     },
     /// The leader's response to `Survey`.
@@ -34,11 +35,11 @@ pub enum MemoryMessage<'a> {
         number: u64,
         /// The size of the group's data, excluding keys that are being evicted.
         data: u64,
-        /// The bytes of `data` that another group may count too.
+        /// The part of the reported data size, in bytes, that another group may include in its own report too.
         unsure: u64,
         /// The bytes of the group's data that `maxmemory-policy` allows evicting.
         evictable: u64,
-        /// The part of `evictable`, in bytes, that is in keys used by commands waiting for memory.
+        /// How many of the `evictable` bytes are spared for now, because commands that wait for memory use those keys.
         spared: u64,
         /// The eviction ranks of a sample of the evictable keys, encoded as in `schema/peer.fbs`.
         ranks: &'a [u8],
@@ -47,10 +48,10 @@ pub enum MemoryMessage<'a> {
     Evict {
         /// The maximum bytes to evict.
         bytes: u64,
-        /// The size in bytes below which the leader must not shrink the group's data by this eviction.
+        /// The leader must stop evicting keys before the group's data falls below this many bytes.
         data: u64,
         /// Only keys that are at least as cold as this eviction rank are evicted.
-        rank_min: u64,
+        coldness_min: u64,
     },
 }
 
@@ -61,16 +62,16 @@ pub struct ReserveRequest {
     pub number: u64,
     /// The size in bytes of the group's state on the sender.
     pub size: u64,
-    /// The fewest reserved bytes that would help a command or incoming slot that waits for memory; 0 if none waits.
+    /// The smallest reservation, in bytes, that lets a waiting command or slot import proceed; 0 if none waits.
     pub least: u64,
     /// The bytes to reserve for a command or migrating slot that waits for memory, even if other groups must release some.
     pub needed: u64,
-    /// The bytes to reserve if memory is free. From now on the sender uses at most the larger of this and `needed`.
+    /// The bytes to reserve if the receiver can spare them. The sender will use at most `max(desired, needed)`.
     pub desired: u64,
-    /// The last log entry that may rely on an earlier memory reservation; `None` in a group with several Raft logs.
+    /// Entries up to this index may still need the memory that was reserved earlier. `None` in a multi-leader group.
     pub fence: Option<Index>,
-    /// Whether no keys may be evicted for the command that waits for memory, because it might be rejected anyway. Since
-    /// cluster version 6.
+    /// Forbids evicting keys to satisfy this request, because the command that needs the memory might be rejected
+    /// anyway. Since cluster version 6.
     pub no_eviction: bool,
 }
 
@@ -82,9 +83,9 @@ pub struct MemoryOffer {
     /// The bytes that are reserved.
     pub bytes: u64,
     /// Whether the reserved memory covers the request, or more may follow.
-    pub verdict: ReservationStatus,
+    pub status: ReservationStatus,
     /// The memory limit (`--memory`) of the member's node, in bytes.
-    pub memory: u64,
+    pub memory_limit: u64,
 }
 
 /// The status of a member's memory reservation.
@@ -101,12 +102,12 @@ pub enum ReservationStatus {
 }
 
 impl<'a> MemoryMessage<'a> {
-    /// Returns a `Report`'s sample of eviction ranks, which [`Self::schema_args`] omits because its length varies.
-    pub(super) const fn ranks(self) -> Option<&'a [u8]> {
+    /// Returns the sampled eviction priorities in a `Report`. [`Self::flatbuffer_args`] omits them, as their length varies.
+    pub(super) const fn eviction_ranks(self) -> Option<&'a [u8]> {
         if let Self::Report { ranks, .. } = self { Some(ranks) } else { None }
     }
 
-    pub(super) fn schema_args<'b>(self) -> RoomArgs<'b> {
+    pub(super) fn flatbuffer_args<'b>(self) -> RoomArgs<'b> {
         let none = RoomArgs::default();
         match self {
             Self::Ask(request) => RoomArgs {
@@ -120,8 +121,8 @@ impl<'a> MemoryMessage<'a> {
                 spared: request.no_eviction.into(),
                 ..none
             },
-            Self::Offer(MemoryOffer { number, bytes, verdict, memory }) => {
-                let topic = match verdict {
+            Self::Offer(MemoryOffer { number, bytes, status, memory_limit: memory }) => {
+                let topic = match status {
                     ReservationStatus::Enough => Topic::Enough,
                     ReservationStatus::Pending => Topic::Pending,
                     ReservationStatus::Exhausted => Topic::Exhausted,
@@ -136,8 +137,8 @@ impl<'a> MemoryMessage<'a> {
             Self::Report { number, data, unsure, evictable, spared, .. } => {
                 RoomArgs { topic: Topic::Report, number, data, unsure, evictable, spared, ..none }
             }
-            Self::Evict { bytes, data, rank_min } => {
-                RoomArgs { topic: Topic::Evict, bytes, data, least: rank_min, ..none }
+            Self::Evict { bytes, data, coldness_min } => {
+                RoomArgs { topic: Topic::Evict, bytes, data, least: coldness_min, ..none }
             }
         }
     }
@@ -150,8 +151,8 @@ impl<'a> MemoryMessage<'a> {
         let request = |fence| {
             Self::Ask(ReserveRequest { number, size, least, needed, desired, fence, no_eviction })
         };
-        let offer =
-            |verdict| Self::Offer(MemoryOffer { number, bytes, verdict, memory: table.memory() });
+        let memory_limit = table.memory();
+        let offer = |status| Self::Offer(MemoryOffer { number, bytes, status, memory_limit });
         Some(match table.topic() {
             Topic::Ask => request(Some(Index(table.fence()))),
             Topic::AskForLane => request(None),
@@ -171,7 +172,7 @@ impl<'a> MemoryMessage<'a> {
                 spared: table.spared(),
                 ranks: table.ranks().map(|ranks| ranks.bytes()).unwrap_or_default(),
             },
-            Topic::Evict => Self::Evict { bytes, data: table.data(), rank_min: least },
+            Topic::Evict => Self::Evict { bytes, data: table.data(), coldness_min: least },
             _ => return None,
         })
     }

@@ -34,7 +34,7 @@ pub(super) struct PackedMessages<'a> {
 #[derive(Clone, Default)]
 pub struct Entries<'a> {
     /// The headers of the remaining entries.
-    rows: slice::Iter<'a, EntryRow>,
+    entry_headers: slice::Iter<'a, EntryRow>,
     /// The concatenated payloads of the remaining entries.
     payloads: &'a [u8],
 }
@@ -81,7 +81,7 @@ impl<'a> PackedMessages<'a> {
             previous_index: Index(row.previous_index()),
             previous_term: Term(row.previous_term()),
             commit_index: Index(row.commit_index()),
-            entries: Entries { rows: rows.iter(), payloads: own },
+            entries: Entries { entry_headers: rows.iter(), payloads: own },
         };
         Some(PeerMessage { group: GroupId(row.group()), term: Term(row.term()), body })
     }
@@ -109,7 +109,7 @@ impl<'a> Iterator for Entries<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<PeerEntry<'a>> {
-        let row = schema::EntryHead(*self.rows.next()?);
+        let row = schema::EntryHead(*self.entry_headers.next()?);
         let (payload, rest) = self.payloads.split_at(row.length() as usize);
         self.payloads = rest;
         let (term, timestamp, kind) = (Term(row.term()), row.timestamp(), row.kind());
@@ -117,7 +117,7 @@ impl<'a> Iterator for Entries<'a> {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        self.rows.size_hint()
+        self.entry_headers.size_hint()
     }
 }
 

@@ -59,11 +59,10 @@ fn entries_arrive_as_they_were_sent() {
         let buffer = encode_aligned(|out| builder.finish(out));
         let batch = parse_peer_batch(&sole_frame(&buffer)).expect("a batch");
         assert_eq!(batch.len(), appends.len());
-        for (message, sent) in batch.messages().zip(&appends) {
+        for (PeerMessage { group, term, body }, sent) in batch.messages().zip(&appends) {
             // A parsed message can be pushed into a builder unchanged.
-            builder.push(message.group, message.term, &message.body);
-            let PeerBody::Append { previous_index, previous_term, commit_index, entries } =
-                message.body
+            builder.push(group, term, &body);
+            let PeerBody::Append { previous_index, previous_term, commit_index, entries } = body
             else {
                 panic!("no append")
             };
@@ -126,14 +125,13 @@ fn shared_payload_batch(proposals: usize, payload: &[u8]) -> sunstar_base::Align
     let payload = Some(encoder.bytes(payload));
     let body = encoder.body();
     let args = schema::ProposeArgs { payload, ..Default::default() };
-    let messages: Vec<_> = (0..proposals)
-        .map(|_| {
-            let propose = schema::Propose::create(body, &args).as_union_value();
-            let (body_type, propose) = (schema::Body::Propose, Some(propose));
-            let args = schema::MessageArgs { body_type, body: propose, ..Default::default() };
-            schema::Message::create(body, &args)
-        })
-        .collect();
+    let build_message = |_| {
+        let propose = schema::Propose::create(body, &args).as_union_value();
+        let (body_type, propose) = (schema::Body::Propose, Some(propose));
+        let args = schema::MessageArgs { body_type, body: propose, ..Default::default() };
+        schema::Message::create(body, &args)
+    };
+    let messages: Vec<_> = (0..proposals).map(build_message).collect();
     let messages = Some(body.create_vector(&messages));
     let args = schema::PeerBatchArgs { messages, ..Default::default() };
     let root = schema::PeerBatch::create(body, &args);

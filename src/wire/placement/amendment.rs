@@ -6,14 +6,14 @@ use sunstar_placement::{AmendedGroup, MapAmendment};
 
 use super::layout::{build_layout, parse_layout};
 use super::{
-    Body, SLOTS_MAX, build_identities, build_node_ids, build_ranges, node_ids_of, parse_identities,
-    parse_ranges,
+    Body, SLOTS_MAX, build_node_ids, build_node_incarnations, build_ranges, parse_node_ids,
+    parse_node_incarnations, parse_ranges,
 };
 use crate::WireError;
 use crate::error::check_count;
 use crate::generated::map as schema;
 
-pub(super) fn build_amendment(
+pub(super) fn build_map_amendment(
     amendment: &MapAmendment,
     body: &mut Body,
 ) -> WIPOffset<schema::Amendment<'static>> {
@@ -22,27 +22,29 @@ pub(super) fn build_amendment(
         let args = schema::PlacedArgs { group: group.0, members, leader: leader.0 };
         schema::Placed::create(body, &args)
     };
-    let groups: Vec<_> = amendment.groups.iter().map(placed).collect();
+    let groups: Vec<_> = amendment.changed_groups.iter().map(placed).collect();
     let args = schema::AmendmentArgs {
         groups: Some(body.create_vector(&groups)),
-        slots: Some(build_ranges(&amendment.slots, body)),
+        slots: Some(build_ranges(&amendment.moved_slots, body)),
         layout: build_layout(amendment.layout, body),
-        incarnations: build_identities(&amendment.incarnations, body),
+        incarnations: build_node_incarnations(&amendment.incarnations, body),
     };
     schema::Amendment::create(body, &args)
 }
 
-pub(super) fn parse_amendment(amendment: schema::Amendment<'_>) -> Result<MapAmendment, WireError> {
+pub(super) fn parse_map_amendment(
+    amendment: schema::Amendment<'_>,
+) -> Result<MapAmendment, WireError> {
     check_count("groups", amendment.groups().map_or(0, |it| it.len()), SLOTS_MAX)?;
     let placed = |it: schema::Placed<'_>| {
         let (group, leader) = (GroupId(it.group()), NodeId(it.leader()));
-        Ok(AmendedGroup { group, members: node_ids_of(Some(it.members()))?, leader })
+        Ok(AmendedGroup { group, members: parse_node_ids(Some(it.members()))?, leader })
     };
     let groups = amendment.groups().into_iter().flatten().map(placed);
     Ok(MapAmendment {
-        groups: groups.collect::<Result<_, WireError>>()?,
-        slots: parse_ranges(amendment.slots())?,
+        changed_groups: groups.collect::<Result<_, WireError>>()?,
+        moved_slots: parse_ranges(amendment.slots())?,
         layout: parse_layout(amendment.layout())?,
-        incarnations: parse_identities(amendment.incarnations())?,
+        incarnations: parse_node_incarnations(amendment.incarnations())?,
     })
 }

@@ -1,11 +1,11 @@
 //! Encodes the shard master's responses.
 
 use sunstar_base::limits::ADDRESS_MAX;
-use sunstar_base::{GroupId, NodeId};
+use sunstar_base::{AlignedBuf, GroupId, NodeId};
 
-use super::{Body, MapBytesError, Refusal, aligned_copy, finish_body, parse_address};
+use super::{Body, MapBytesError, Refusal, finish_body, parse_address};
 use crate::WireError;
-use crate::error::verified_root;
+use crate::error::verify_flatbuffer;
 use crate::generated::map::{self as schema, AnswerArgs, Refusal as Code};
 
 /// The shard master's response: the shard map epoch that a command began, or why it changed nothing.
@@ -27,10 +27,10 @@ pub fn encode_answer(answer: &Answer) -> Vec<u8> {
 /// # Errors
 /// If the bytes break the schema or a limit, or refuse for a reason that is not known here.
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, MapBytesError> {
-    let bytes = aligned_copy(bytes);
-    let answer = verified_root::<schema::Answer<'_>>(&bytes)?;
+    let bytes = AlignedBuf::copy_of(bytes);
+    let answer = verify_flatbuffer::<schema::Answer<'_>>(&bytes)?;
     let is_accepted = answer.refusal() == Code::None;
-    Ok(if is_accepted { Ok(answer.epoch()) } else { Err(read_refusal(&answer)?) })
+    Ok(if is_accepted { Ok(answer.epoch()) } else { Err(parse_refusal(&answer)?) })
 }
 
 fn refusal_args(refusal: &Refusal, body: &mut Body) -> AnswerArgs<'static> {
@@ -79,7 +79,7 @@ fn saturating_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-fn read_refusal(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
+fn parse_refusal(answer: &schema::Answer<'_>) -> Result<Refusal, WireError> {
     let (group, node) = (GroupId(answer.group()), NodeId(answer.node()));
     let (count, left) = (answer.count() as usize, answer.left() as usize);
     let address = parse_address(answer.address().unwrap_or_default())?;

@@ -2,7 +2,7 @@
 
 use flatbuffers::WIPOffset;
 use sunstar_base::NodeId;
-use sunstar_placement::{BACKUPS_MAX, BackupEntry, Catalogue, CatalogueChange, Schedule};
+use sunstar_placement::{BACKUPS_MAX, BackupCatalogue, BackupEntry, CatalogueChange, Schedule};
 
 use super::Body;
 use crate::WireError;
@@ -11,10 +11,10 @@ use crate::generated::map as schema;
 
 /// Encodes the backup catalogue. An empty one is omitted, which keeps the encoding of earlier cluster versions.
 pub(super) fn build_catalogue(
-    catalogue: &Catalogue,
+    catalogue: &BackupCatalogue,
     body: &mut Body,
 ) -> Option<WIPOffset<schema::Catalogue<'static>>> {
-    if *catalogue == Catalogue::default() {
+    if *catalogue == BackupCatalogue::default() {
         return None;
     }
     let schedule = catalogue.schedule.as_ref().map(|it| build_schedule(it, body));
@@ -26,10 +26,10 @@ pub(super) fn build_catalogue(
 
 pub(super) fn parse_catalogue(
     stored: Option<schema::Catalogue<'_>>,
-) -> Result<Catalogue, WireError> {
+) -> Result<BackupCatalogue, WireError> {
     let backups = stored.and_then(|it| it.backups());
     check_count("backups", backups.map_or(0, |it| it.len()), BACKUPS_MAX)?;
-    Ok(Catalogue {
+    Ok(BackupCatalogue {
         schedule: stored.and_then(|it| it.schedule()).map(parse_schedule),
         began_ms: stored.and_then(|it| it.began_ms()),
         backups: backups.into_iter().flatten().map(parse_backup_entry).collect(),

@@ -1,19 +1,21 @@
 //! Encodes the shard master's commands.
 
 use flatbuffers::{UnionWIPOffset, Vector, WIPOffset};
-use sunstar_base::{GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
+use sunstar_base::{AlignedBuf, GroupId, NodeId, SLOT_COUNT, Slot, SlotSet};
 
-use super::amendment::{build_amendment, parse_amendment};
+use super::amendment::{build_map_amendment, parse_map_amendment};
 use super::catalogue::{build_catalogue_change, parse_catalogue_change};
 use super::layout::{build_layout, parse_layout};
-use super::policy::{build_policy_change, build_step, parse_placement_step, parse_policy_change};
+use super::policy::{
+    build_placement_step, build_policy_change, parse_placement_step, parse_policy_change,
+};
 use super::{
-    Body, Command, MapBytesError, Node, SLOTS_MAX, aligned_copy, build_group_ids, build_identities,
-    build_node, build_node_ids, finish_body, node_ids_of, parse_group_ids, parse_identities,
-    parse_node,
+    Body, Command, MapBytesError, Node, SLOTS_MAX, build_group_ids, build_node, build_node_ids,
+    build_node_incarnations, finish_body, parse_group_ids, parse_node, parse_node_ids,
+    parse_node_incarnations,
 };
 use crate::WireError;
-use crate::error::{check_count, verified_root};
+use crate::error::{check_count, verify_flatbuffer};
 use crate::generated::map::{self as schema, Order};
 
 /// A command's union tag, and the offset of its table.
@@ -21,16 +23,16 @@ type EncodedOrder = (Order, WIPOffset<UnionWIPOffset>);
 
 /// Encodes a command. The slots of a move are sorted and deduplicated.
 pub fn encode_command(command: &Command) -> Vec<u8> {
-    encode_command_by(command, None)
+    encode_command_with_author(command, None)
 }
 
 /// Encodes a command with its author.
-pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
+pub fn encode_command_with_author(command: &Command, author: Option<&str>) -> Vec<u8> {
     let mut body = Body::new();
     let author = author.map(|author| body.create_string(author));
-    let (order_type, order) = build_order(command, &mut body);
+    let (order_type, order) = build_command_union(command, &mut body);
     let amendment = match command {
-        Command::Amended(_, it) => Some(build_amendment(it, &mut body)),
+        Command::Amended(_, it) => Some(build_map_amendment(it, &mut body)),
         _ => None,
     };
     let args = schema::CommandArgs { order_type, order: Some(order), author, amendment };
@@ -43,18 +45,19 @@ pub fn encode_command_by(command: &Command, author: Option<&str>) -> Vec<u8> {
 /// # Errors
 /// If the bytes break the schema or a limit, or ask for something that is not known here.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, MapBytesError> {
-    let bytes = aligned_copy(bytes);
-    let command = verified_root::<schema::Command<'_>>(&bytes)?;
+    let bytes = AlignedBuf::copy_of(bytes);
+    let command = verify_flatbuffer::<schema::Command<'_>>(&bytes)?;
     Ok(parse_command(&command)?
-        .with_amendment(command.amendment().map(parse_amendment).transpose()?))
+        .with_amendment(command.amendment().map(parse_map_amendment).transpose()?))
 }
 
 /// Returns the author of an encoded command, if the command is valid and has one.
 pub fn author_of_command(bytes: &[u8]) -> Option<String> {
-    verified_root::<schema::Command<'_>>(&aligned_copy(bytes)).ok()?.author().map(str::to_owned)
+    let bytes = AlignedBuf::copy_of(bytes);
+    verify_flatbuffer::<schema::Command<'_>>(&bytes).ok()?.author().map(str::to_owned)
 }
 
-fn build_order(command: &Command, body: &mut Body) -> EncodedOrder {
+fn build_command_union(command: &Command, body: &mut Body) -> EncodedOrder {
     macro_rules! table {
         ($name:ident, $args:expr) => {{
             let args = $args;
@@ -62,14 +65,13 @@ fn build_order(command: &Command, body: &mut Body) -> EncodedOrder {
         }};
     }
     match command {
-        Command::Amended(plain, _) => build_order(plain, body),
+        Command::Amended(plain, _) => build_command_union(plain, body),
         &Command::Join { groups, lanes, ref incarnations } => {
-            let incarnations = build_identities(incarnations, body);
+            let incarnations = build_node_incarnations(incarnations, body);
             table!(Join, schema::JoinArgs { groups, incarnations, lanes })
         }
         Command::Leave { groups } => {
-            let groups = Some(build_group_ids(groups, body));
-            table!(Leave, schema::LeaveArgs { groups })
+            table!(Leave, schema::LeaveArgs { groups: Some(build_group_ids(groups, body)) })
         }
         Command::Move { slots, to } => {
             let slots = Some(body.create_vector(&slots_to_ranges(slots)));
@@ -80,7 +82,7 @@ fn build_order(command: &Command, body: &mut Body) -> EncodedOrder {
         Command::SetPolicy(it) => {
             (Order::SetPolicy, build_policy_change(it, body).as_union_value())
         }
-        Command::Take(step) => (Order::Step, build_step(step, body).as_union_value()),
+        Command::Take(step) => (Order::Step, build_placement_step(step, body).as_union_value()),
         Command::Catalogue(it) => {
             (Order::ChangeCatalogue, build_catalogue_change(it, body).as_union_value())
         }
@@ -111,7 +113,7 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
     Ok(match command.order_type() {
         Order::Join => {
             let order = verified(command.order_as_join());
-            let incarnations = parse_identities(order.incarnations())?;
+            let incarnations = parse_node_incarnations(order.incarnations())?;
             Command::Join { groups: order.groups(), lanes: order.lanes(), incarnations }
         }
         Order::Leave => {
@@ -145,7 +147,7 @@ fn parse_command(command: &schema::Command<'_>) -> Result<Command, WireError> {
         Order::SetMembers => {
             let order = verified(command.order_as_set_members());
             let (group, epoch) = (GroupId(order.group()), order.since());
-            Command::SetMembers { group, members: node_ids_of(Some(order.members()))?, epoch }
+            Command::SetMembers { group, members: parse_node_ids(Some(order.members()))?, epoch }
         }
         Order::SetLeader => {
             let order = verified(command.order_as_set_leader());

@@ -3,15 +3,17 @@
 use flatbuffers::WIPOffset;
 use sunstar_base::limits::NODES_MAX;
 use sunstar_base::{GroupId, NodeId};
-use sunstar_placement::{Action, Policy, PolicyChange, PolicyOverrides, Step};
+use sunstar_placement::{Action, PlacementStep, Policy, PolicyChange, PolicyOverrides};
 
 use super::{
-    Body, SLOTS_MAX, TableVector, TablesOffset, build_group_ids, build_identities, build_node_ids,
-    node_ids_of, parse_group_ids, parse_identities,
+    Body, SLOTS_MAX, TableVector, TableVectorOffset, build_group_ids, build_node_ids,
+    build_node_incarnations, parse_group_ids, parse_node_ids, parse_node_incarnations,
 };
 use crate::WireError;
 use crate::error::check_count;
-use crate::generated::map::{self as schema, StepArgs, StepKind as Kind};
+use crate::generated::map::{
+    self as schema, Choices, SetPolicy, Step, StepArgs, StepKind as Kind, Zone,
+};
 
 /// Encodes a policy. The default is omitted, which keeps the encoding of earlier cluster versions.
 pub(super) fn build_policy(
@@ -45,8 +47,8 @@ pub(super) fn parse_policy(stored: Option<schema::Policy<'_>>) -> Result<Policy,
     let mut policy = Policy {
         flags: parse_overrides(stored.flags()),
         zones: parse_zones(stored.zones())?.into_iter().collect(),
-        away: node_ids_of(stored.away())?.into_iter().collect(),
-        lost: node_ids_of(stored.lost())?.into_iter().collect(),
+        away: parse_node_ids(stored.away())?.into_iter().collect(),
+        lost: parse_node_ids(stored.lost())?.into_iter().collect(),
         pinned: parse_group_ids(stored.pinned())?.into_iter().collect(),
         handled: parse_group_ids(stored.handled())?.into_iter().collect(),
         ..Policy::default()
@@ -58,49 +60,48 @@ pub(super) fn parse_policy(stored: Option<schema::Policy<'_>>) -> Result<Policy,
 pub(super) fn build_policy_change(
     change: &PolicyChange,
     body: &mut Body,
-) -> WIPOffset<schema::SetPolicy<'static>> {
-    fn with_flag<T: Copy>(items: &[(T, bool)], mark: bool) -> Vec<T> {
+) -> WIPOffset<SetPolicy<'static>> {
+    fn filter_by_flag<T: Copy>(items: &[(T, bool)], mark: bool) -> Vec<T> {
         items.iter().filter(|it| it.1 == mark).map(|it| it.0).collect()
     }
     let args = schema::SetPolicyArgs {
         choices: Some(build_overrides(&change.settings, body)),
         are_flags: change.is_from_flags,
         zones: Some(build_zones(change.zones.iter().map(|(node, zone)| (node, zone)), body)),
-        away: Some(build_node_ids(&with_flag(&change.maintenance, true), body)),
-        back: Some(build_node_ids(&with_flag(&change.maintenance, false), body)),
-        pinned: Some(build_group_ids(&with_flag(&change.pins, true), body)),
-        released: Some(build_group_ids(&with_flag(&change.pins, false), body)),
+        away: Some(build_node_ids(&filter_by_flag(&change.maintenance, true), body)),
+        back: Some(build_node_ids(&filter_by_flag(&change.maintenance, false), body)),
+        pinned: Some(build_group_ids(&filter_by_flag(&change.group_pin_changes, true), body)),
+        released: Some(build_group_ids(&filter_by_flag(&change.group_pin_changes, false), body)),
     };
-    schema::SetPolicy::create(body, &args)
+    SetPolicy::create(body, &args)
 }
 
-pub(super) fn parse_policy_change(
-    change: &schema::SetPolicy<'_>,
-) -> Result<PolicyChange, WireError> {
-    fn merge_flags<T>(set: Vec<T>, cleared: Vec<T>) -> Vec<(T, bool)> {
+pub(super) fn parse_policy_change(change: &SetPolicy<'_>) -> Result<PolicyChange, WireError> {
+    fn merge_set_and_cleared<T>(set: Vec<T>, cleared: Vec<T>) -> Vec<(T, bool)> {
         let set = set.into_iter().map(|it| (it, true));
         set.chain(cleared.into_iter().map(|it| (it, false))).collect()
     }
+    let zones = parse_zones(change.zones())?;
+    let (away, back) = (parse_node_ids(change.away())?, parse_node_ids(change.back())?);
+    let pinned = parse_group_ids(change.pinned())?;
+    let released = parse_group_ids(change.released())?;
     Ok(PolicyChange {
         settings: parse_overrides(change.choices()),
         is_from_flags: change.are_flags(),
-        zones: parse_zones(change.zones())?,
-        maintenance: merge_flags(node_ids_of(change.away())?, node_ids_of(change.back())?),
-        pins: merge_flags(parse_group_ids(change.pinned())?, parse_group_ids(change.released())?),
+        zones,
+        maintenance: merge_set_and_cleared(away, back),
+        group_pin_changes: merge_set_and_cleared(pinned, released),
     })
 }
 
-fn build_overrides(
-    choices: &PolicyOverrides,
-    body: &mut Body,
-) -> WIPOffset<schema::Choices<'static>> {
+fn build_overrides(choices: &PolicyOverrides, body: &mut Body) -> WIPOffset<Choices<'static>> {
     let PolicyOverrides { replicas, replace_after_s, balances, is_paused, .. } = *choices;
     let leader_zone = choices.leader_zone.as_deref().map(|zone| body.create_string(zone));
     let args = schema::ChoicesArgs { replicas, replace_after_s, balances, is_paused, leader_zone };
-    schema::Choices::create(body, &args)
+    Choices::create(body, &args)
 }
 
-fn parse_overrides(choices: Option<schema::Choices<'_>>) -> PolicyOverrides {
+fn parse_overrides(choices: Option<Choices<'_>>) -> PolicyOverrides {
     choices.map_or_else(PolicyOverrides::default, |it| PolicyOverrides {
         replicas: it.replicas(),
         replace_after_s: it.replace_after_s(),
@@ -113,23 +114,24 @@ fn parse_overrides(choices: Option<schema::Choices<'_>>) -> PolicyOverrides {
 fn build_zones<'a>(
     zones: impl Iterator<Item = (&'a NodeId, &'a String)>,
     body: &mut Body,
-) -> TablesOffset<schema::Zone<'static>> {
+) -> TableVectorOffset<Zone<'static>> {
     let build = |(&NodeId(node), name): (&NodeId, &String)| {
         let name = Some(body.create_string(name));
-        schema::Zone::create(body, &schema::ZoneArgs { node, name })
+        Zone::create(body, &schema::ZoneArgs { node, name })
     };
     let zones: Vec<_> = zones.map(build).collect();
     body.create_vector(&zones)
 }
 
-fn parse_zones(
-    zones: TableVector<'_, schema::Zone<'_>>,
-) -> Result<Vec<(NodeId, String)>, WireError> {
+fn parse_zones(zones: TableVector<'_, Zone<'_>>) -> Result<Vec<(NodeId, String)>, WireError> {
     check_count("nodes", zones.map_or(0, |zones| zones.len()), NODES_MAX)?;
     Ok(zones.into_iter().flatten().map(|it| (NodeId(it.node()), it.name().to_owned())).collect())
 }
 
-pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step<'static>> {
+pub(super) fn build_placement_step(
+    step: &PlacementStep,
+    body: &mut Body,
+) -> WIPOffset<Step<'static>> {
     let why = Some(body.create_string(&step.reason));
     let plain = |kind| StepArgs { kind, epoch: step.epoch, why, ..StepArgs::default() };
     let args = match &step.action {
@@ -147,7 +149,7 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
         &Action::ReinstateNode(NodeId(node)) => StepArgs { node, ..plain(Kind::Welcome) },
         Action::AddGroup { members, incarnations } => StepArgs {
             nodes: Some(build_node_ids(members, body)),
-            incarnations: build_identities(incarnations, body),
+            incarnations: build_node_incarnations(incarnations, body),
             ..plain(Kind::AddGroup)
         },
         Action::MoveSlots { from, to, ranges } => {
@@ -160,18 +162,18 @@ pub(super) fn build_step(step: &Step, body: &mut Body) -> WIPOffset<schema::Step
             StepArgs { group, node, ..plain(Kind::Lead) }
         }
     };
-    schema::Step::create(body, &args)
+    Step::create(body, &args)
 }
 
-pub(super) fn parse_placement_step(step: &schema::Step<'_>) -> Result<Step, WireError> {
+pub(super) fn parse_placement_step(step: &Step<'_>) -> Result<PlacementStep, WireError> {
     let (group, node, nodes) =
-        (GroupId(step.group()), NodeId(step.node()), node_ids_of(step.nodes())?);
+        (GroupId(step.group()), NodeId(step.node()), parse_node_ids(step.nodes())?);
     check_count("groups", step.groups().map_or(0, |it| it.len()), SLOTS_MAX)?;
     check_count("runs of slots", step.slots().map_or(0, |it| it.len()), SLOTS_MAX)?;
     let action = match step.kind() {
         Kind::Place => {
             let placement = |it: schema::SetMembers<'_>| {
-                Ok((GroupId(it.group()), node_ids_of(Some(it.members()))?))
+                Ok((GroupId(it.group()), parse_node_ids(Some(it.members()))?))
             };
             let groups: Result<_, WireError> =
                 step.groups().into_iter().flatten().map(placement).collect();
@@ -180,7 +182,7 @@ pub(super) fn parse_placement_step(step: &schema::Step<'_>) -> Result<Step, Wire
         Kind::Welcome => Action::ReinstateNode(node),
         Kind::AddGroup => Action::AddGroup {
             members: nodes,
-            incarnations: parse_identities(step.incarnations())?,
+            incarnations: parse_node_incarnations(step.incarnations())?,
         },
         Kind::MoveSlots => {
             let ranges =
@@ -190,5 +192,5 @@ pub(super) fn parse_placement_step(step: &schema::Step<'_>) -> Result<Step, Wire
         Kind::Lead => Action::SetLeader(group, node),
         Kind(number) => return Err(WireError::UnknownValue { what: "the cluster's step", number }),
     };
-    Ok(Step { epoch: step.epoch(), reason: step.why().to_owned(), action })
+    Ok(PlacementStep { epoch: step.epoch(), reason: step.why().to_owned(), action })
 }

@@ -2,31 +2,31 @@
 
 use flatbuffers::{Push, Vector, WIPOffset};
 use sunstar_base::limits::EPOCHS_MAX;
-use sunstar_base::{GroupId, NodeId, UserTable, WallTime};
+use sunstar_base::{AlignedBuf, GroupId, NodeId, UserTable, WallTime};
 use sunstar_placement::{
-    Catalogue, Change, ListDiff, LostSlots, Master, MasterParts, Policy, Reason,
+    BackupCatalogue, Change, ChangeReason, LostSlots, Master, MasterParts, Policy, SortedListDiff,
 };
 
 use super::catalogue::{build_catalogue, parse_catalogue};
 use super::layout::{build_layout, parse_layout};
 use super::policy::{build_policy, parse_policy};
 use super::{
-    Body, Map, MapBytesError, aligned_copy, build_group, build_group_ids, build_groups, build_map,
-    build_node_ids, build_nodes, build_ranges, finish_body, node_ids_of, parse_group,
-    parse_group_ids, parse_groups, parse_map, parse_nodes, parse_ranges,
+    Body, Map, MapBytesError, build_group, build_group_ids, build_groups, build_map,
+    build_node_ids, build_nodes, build_ranges, finish_body, parse_group, parse_group_ids,
+    parse_groups, parse_map, parse_node_ids, parse_nodes, parse_ranges,
 };
 use crate::WireError;
-use crate::error::{check_count, verified_root};
+use crate::error::{check_count, verify_flatbuffer};
 use crate::generated::map::{self as schema, ChangeArgs, Reason as Code};
 
 /// Encodes the shard master's state.
 pub fn encode_master(master: &Master) -> Vec<u8> {
     encode_master_parts(
         &master.latest().to_parts(),
-        master.history(),
+        master.map_history(),
         master.next_group(),
         master.users(),
-        master.pending_recovery(),
+        master.unreconciled_lost_groups(),
         master.policy(),
         master.catalogue(),
     )
@@ -47,38 +47,33 @@ pub(super) fn encode_master_parts<'a>(
     users: &UserTable,
     recovered: Option<&[GroupId]>,
     policy: &Policy,
-    catalogue: &Catalogue,
+    catalogue: &BackupCatalogue,
 ) -> Vec<u8> {
     let mut body = Body::new();
     let map = Some(build_map(map, &mut body));
     let history: Vec<_> = history.map(|change| build_map_change(change, &mut body)).collect();
-    let history = Some(body.create_vector(&history));
-    let users_version = users.version;
-    let users = (users_version > 0).then(|| body.create_vector(&users.bytes));
-    let recovered = recovered.map(|groups| build_group_ids(groups, &mut body));
-    let (policy, catalogue) =
-        (build_policy(policy, &mut body), build_catalogue(catalogue, &mut body));
+    // The order of the fields decides the encoded bytes, which must be equal on all replicas.
     let args = schema::MasterArgs {
         map,
-        history,
+        history: Some(body.create_vector(&history)),
         next_group,
-        users_version,
-        users,
-        recovered,
-        policy,
-        catalogue,
+        users_version: users.version,
+        users: (users.version > 0).then(|| body.create_vector(&users.bytes)),
+        recovered: recovered.map(|groups| build_group_ids(groups, &mut body)),
+        policy: build_policy(policy, &mut body),
+        catalogue: build_catalogue(catalogue, &mut body),
     };
     let root = schema::Master::create(&mut body, &args);
     finish_body(body, root)
 }
 
 pub(super) fn decode_master_parts(bytes: &[u8]) -> Result<MasterParts, WireError> {
-    let bytes = aligned_copy(bytes);
-    let master = verified_root::<schema::Master<'_>>(&bytes)?;
+    let bytes = AlignedBuf::copy_of(bytes);
+    let master = verify_flatbuffer::<schema::Master<'_>>(&bytes)?;
     check_count("epochs", master.history().len(), EPOCHS_MAX)?;
     Ok(MasterParts {
         map: parse_map(&master.map())?,
-        history: master.history().iter().map(parse_map_change).collect::<Result<_, _>>()?,
+        map_history: master.history().iter().map(parse_map_change).collect::<Result<_, _>>()?,
         next_group: GroupId(master.next_group()),
         recovery: master.recovered().map(|groups| parse_group_ids(Some(groups))).transpose()?,
         policy: parse_policy(master.policy())?,
@@ -100,8 +95,8 @@ fn build_unless_empty<T, B: Push>(
 }
 
 fn build_map_change(change: &Change, body: &mut Body) -> WIPOffset<schema::Change<'static>> {
-    // The order in which vectors are built decides the bytes, which replicas compare.
-    let reason = reason_args(&change.reason, body);
+    // Do not reorder these calls: their order decides the encoded bytes, which must be equal on all replicas.
+    let reason = change_reason_args(&change.reason, body);
     let args = ChangeArgs {
         epoch: change.epoch,
         at: change.at.0,
@@ -127,83 +122,85 @@ fn parse_map_change(change: schema::Change<'_>) -> Result<Change, WireError> {
         reason: parse_change_reason(&change)?,
         author: change.author().map(str::to_owned),
         moved_ranges: parse_ranges(change.slots())?,
-        node_diff: ListDiff {
-            new: node_ids_of(change.new_nodes())?,
+        node_diff: SortedListDiff {
+            new: parse_node_ids(change.new_nodes())?,
             old_items: parse_nodes(change.old_nodes())?,
         },
-        group_diff: ListDiff {
+        group_diff: SortedListDiff {
             new: parse_group_ids(change.new_groups())?,
             old_items: parse_groups(change.old_groups())?,
         },
         old_meta_group: change.meta().map(|meta| parse_group(&meta)).transpose()?,
-        drain_diff: node_ids_of(change.draining())?,
+        drain_diff: parse_node_ids(change.draining())?,
         toggled_leaving: parse_group_ids(change.leaving())?,
         layout: parse_layout(change.layout())?,
     })
 }
 
-fn reason_args(reason: &Reason, body: &mut Body) -> ChangeArgs<'static> {
+fn change_reason_args(reason: &ChangeReason, body: &mut Body) -> ChangeArgs<'static> {
     let plain = |reason| ChangeArgs { reason, ..ChangeArgs::default() };
     let with_group = |code, GroupId(group)| ChangeArgs { group, ..plain(code) };
     let with_node = |code, NodeId(node)| ChangeArgs { node, ..plain(code) };
     match *reason {
-        Reason::Join { groups } => ChangeArgs { count: groups, ..plain(Code::Join) },
-        Reason::Leave { ref groups } => ChangeArgs {
+        ChangeReason::Join { added_group_count: count } => {
+            ChangeArgs { count, ..plain(Code::Join) }
+        }
+        ChangeReason::Leave { leaving_groups: ref groups } => ChangeArgs {
             left: build_unless_empty(groups, body, build_group_ids),
             ..plain(Code::Leave)
         },
-        Reason::Move { slots, to } => ChangeArgs { count: slots, ..with_group(Code::Move, to) },
-        Reason::Recover(LostSlots { ref maybe_stale, ref emptied_slots, ref partly_applied }) => {
-            ChangeArgs {
-                doubted: build_unless_empty(maybe_stale, body, build_ranges),
-                emptied: build_unless_empty(emptied_slots, body, build_ranges),
-                torn: build_unless_empty(partly_applied, body, build_ranges),
-                ..plain(Code::Recover)
-            }
+        ChangeReason::Move { slots, to } => {
+            ChangeArgs { count: slots, ..with_group(Code::Move, to) }
         }
-        Reason::SetLayout(layout) => {
+        ChangeReason::Recover(ref lost) => ChangeArgs {
+            doubted: build_unless_empty(&lost.maybe_stale_slots, body, build_ranges),
+            emptied: build_unless_empty(&lost.emptied_slots, body, build_ranges),
+            torn: build_unless_empty(&lost.partly_applied_slots, body, build_ranges),
+            ..plain(Code::Recover)
+        },
+        ChangeReason::SetLayout(layout) => {
             ChangeArgs { arranged: build_layout(layout, body), ..plain(Code::Arrange) }
         }
-        Reason::Policy(ref words) => {
+        ChangeReason::Policy(ref words) => {
             ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Policy) }
         }
-        Reason::Step(ref words) => {
+        ChangeReason::Step(ref words) => {
             ChangeArgs { words: Some(body.create_string(words)), ..plain(Code::Step) }
         }
-        Reason::AddNode(node) => with_node(Code::AddNode, node),
-        Reason::Drain(node) => with_node(Code::Drain, node),
-        Reason::Undrain(node) => with_node(Code::Undrain, node),
-        Reason::RemoveNode(node) => with_node(Code::RemoveNode, node),
-        Reason::Forget(group) => with_group(Code::Forget, group),
-        Reason::SetMembers(group) => with_group(Code::SetMembers, group),
-        Reason::SetLeader { group, leader } => {
+        ChangeReason::AddNode(node) => with_node(Code::AddNode, node),
+        ChangeReason::Drain(node) => with_node(Code::Drain, node),
+        ChangeReason::Undrain(node) => with_node(Code::Undrain, node),
+        ChangeReason::RemoveNode(node) => with_node(Code::RemoveNode, node),
+        ChangeReason::Forget(group) => with_group(Code::Forget, group),
+        ChangeReason::SetMembers(group) => with_group(Code::SetMembers, group),
+        ChangeReason::SetLeader { group, leader } => {
             ChangeArgs { node: leader.0, ..with_group(Code::SetLeader, group) }
         }
     }
 }
 
-fn parse_change_reason(change: &schema::Change<'_>) -> Result<Reason, WireError> {
+fn parse_change_reason(change: &schema::Change<'_>) -> Result<ChangeReason, WireError> {
     let (group, node) = (GroupId(change.group()), NodeId(change.node()));
     let (count, left) = (change.count(), parse_group_ids(change.left())?);
     Ok(match change.reason() {
-        Code::Join => Reason::Join { groups: count },
-        Code::Leave => Reason::Leave { groups: left },
-        Code::Move => Reason::Move { slots: count, to: group },
-        Code::Recover => Reason::Recover(LostSlots {
-            maybe_stale: parse_ranges(change.doubted())?,
+        Code::Join => ChangeReason::Join { added_group_count: count },
+        Code::Leave => ChangeReason::Leave { leaving_groups: left },
+        Code::Move => ChangeReason::Move { slots: count, to: group },
+        Code::Recover => ChangeReason::Recover(LostSlots {
+            maybe_stale_slots: parse_ranges(change.doubted())?,
             emptied_slots: parse_ranges(change.emptied())?,
-            partly_applied: parse_ranges(change.torn())?,
+            partly_applied_slots: parse_ranges(change.torn())?,
         }),
-        Code::Arrange => Reason::SetLayout(parse_layout(change.arranged())?),
-        Code::Policy => Reason::Policy(change.words().unwrap_or_default().to_owned()),
-        Code::Step => Reason::Step(change.words().unwrap_or_default().to_owned()),
-        Code::AddNode => Reason::AddNode(node),
-        Code::Drain => Reason::Drain(node),
-        Code::Undrain => Reason::Undrain(node),
-        Code::RemoveNode => Reason::RemoveNode(node),
-        Code::Forget => Reason::Forget(group),
-        Code::SetMembers => Reason::SetMembers(group),
-        Code::SetLeader => Reason::SetLeader { group, leader: node },
+        Code::Arrange => ChangeReason::SetLayout(parse_layout(change.arranged())?),
+        Code::Policy => ChangeReason::Policy(change.words().unwrap_or_default().to_owned()),
+        Code::Step => ChangeReason::Step(change.words().unwrap_or_default().to_owned()),
+        Code::AddNode => ChangeReason::AddNode(node),
+        Code::Drain => ChangeReason::Drain(node),
+        Code::Undrain => ChangeReason::Undrain(node),
+        Code::RemoveNode => ChangeReason::RemoveNode(node),
+        Code::Forget => ChangeReason::Forget(group),
+        Code::SetMembers => ChangeReason::SetMembers(group),
+        Code::SetLeader => ChangeReason::SetLeader { group, leader: node },
         Code(number) => {
             return Err(WireError::UnknownValue { what: "the shard master's command", number });
         }

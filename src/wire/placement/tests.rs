@@ -1,14 +1,13 @@
 mod master;
 
 use sunstar_base::{Incarnation, Slot, UserTable, WallTime};
-use sunstar_placement::ListDiff;
+use sunstar_placement::{
+    Action, BackupCatalogue, BackupEntry, CatalogueChange, PlacementStep, Policy, PolicyChange,
+    PolicyOverrides, Schedule, SortedListDiff,
+};
 
 use super::state::{decode_master_parts, encode_master_parts};
 use super::*;
-use sunstar_placement::{
-    Action, BackupEntry, Catalogue, CatalogueChange, Policy, PolicyChange, PolicyOverrides,
-    Schedule, Step,
-};
 
 fn sample_node(id: u64) -> Node {
     let (client_address, peer_address) = (format!("höst{id}:1"), format!("höst{id}:2"));
@@ -50,36 +49,36 @@ fn sample_change() -> Change {
         author: Some("ann@10.0.0.9:1".to_owned()),
         epoch: 7,
         at: WallTime(1 << 50),
-        reason: Reason::Leave { groups: vec![GroupId(4)] },
+        reason: ChangeReason::Leave { leaving_groups: vec![GroupId(4)] },
         moved_ranges: sample_map().slot_ranges,
-        node_diff: ListDiff { new: vec![NodeId(2)], old_items: old_nodes },
-        group_diff: ListDiff { new: vec![GroupId(4)], old_items: old_groups },
+        node_diff: SortedListDiff { new: vec![NodeId(2)], old_items: old_nodes },
+        group_diff: SortedListDiff { new: vec![GroupId(4)], old_items: old_groups },
         old_meta_group: Some(sample_group(0)),
         drain_diff: vec![NodeId(1)],
         toggled_leaving: vec![GroupId(1)],
     }
 }
 
-fn empty_change() -> Change {
+fn empty_map_change() -> Change {
     Change {
         layout: Layout::Manual,
         epoch: 2,
         at: WallTime(0),
         author: None,
-        reason: Reason::Drain(NodeId(0)),
+        reason: ChangeReason::Drain(NodeId(0)),
         moved_ranges: vec![],
-        node_diff: ListDiff { new: vec![], old_items: vec![] },
-        group_diff: ListDiff { new: vec![], old_items: vec![] },
+        node_diff: SortedListDiff { new: vec![], old_items: vec![] },
+        group_diff: SortedListDiff { new: vec![], old_items: vec![] },
         old_meta_group: None,
         drain_diff: vec![],
         toggled_leaving: vec![],
     }
 }
 
-fn sample_master() -> Master {
+fn sample_shard_master() -> Master {
     Master {
         map: sample_map(),
-        history: vec![empty_change(), sample_change()],
+        map_history: vec![empty_map_change(), sample_change()],
         next_group: GroupId(9),
         users: UserTable { version: 3, bytes: b"users".to_vec() },
         recovery: Some(vec![GroupId(4)]),
@@ -95,15 +94,15 @@ fn sample_master() -> Master {
             handled: [GroupId(4)].into(),
             ..Policy::default()
         },
-        catalogue: Catalogue {
-            schedule: Some(sample_schedule()),
+        catalogue: BackupCatalogue {
+            schedule: Some(sample_backup_schedule()),
             began_ms: Some(2),
             backups: vec![BackupEntry::default(), sample_backup()],
         },
     }
 }
 
-fn sample_schedule() -> Schedule {
+fn sample_backup_schedule() -> Schedule {
     Schedule { to: "/b".to_owned(), every_s: 1, keep: 2, keep_s: 3, since_ms: 4 }
 }
 
@@ -120,7 +119,7 @@ fn automatic_placement_commands_round_trip() {
         is_from_flags: true,
         zones: vec![(n1, String::new())],
         maintenance: vec![(n1, true), (NodeId(2), false)],
-        pins: vec![(g1, true), (GroupId(2), false)],
+        group_pin_changes: vec![(g1, true), (GroupId(2), false)],
     };
     let steps = [
         Action::Place { groups: vec![(g1, nodes.clone())], lost_nodes: vec![NodeId(3)] },
@@ -129,11 +128,11 @@ fn automatic_placement_commands_round_trip() {
         Action::MoveSlots { from: g1, to: GroupId(2), ranges: vec![(9, 12), (0, 3)] },
         Action::SetLeader(g1, n1),
     ];
-    let steps =
-        steps.map(|action| Command::Take(Step { epoch: 5, reason: "why".to_owned(), action }));
+    let steps = steps
+        .map(|action| Command::Take(PlacementStep { epoch: 5, reason: "why".to_owned(), action }));
     let backups = [
         CatalogueChange::Schedule(None),
-        CatalogueChange::Schedule(Some(sample_schedule())),
+        CatalogueChange::Schedule(Some(sample_backup_schedule())),
         CatalogueChange::Note(sample_backup()),
         CatalogueChange::Forget("/b".to_owned()),
     ];
@@ -148,9 +147,9 @@ fn round_trip(command: &Command) -> Result<Command, MapBytesError> {
 }
 
 fn master_bytes(master: &Master) -> Vec<u8> {
-    let Master { map, history, next_group, users, recovery, policy, catalogue } = master;
+    let Master { map, map_history, next_group, users, recovery, policy, catalogue } = master;
     let recovery = recovery.as_deref();
-    encode_master_parts(map, history.iter(), *next_group, users, recovery, policy, catalogue)
+    encode_master_parts(map, map_history.iter(), *next_group, users, recovery, policy, catalogue)
 }
 
 fn sample_commands() -> Vec<Command> {
@@ -177,9 +176,9 @@ fn sample_commands() -> Vec<Command> {
 fn values_round_trip_at_any_alignment() {
     let shifted = |bytes: Vec<u8>| [&[0][..], &bytes].concat();
     assert_eq!(decode_map_parts(&encode_map_parts(&sample_map())), Ok(sample_map()));
-    assert_eq!(decode_master_parts(&master_bytes(&sample_master())), Ok(sample_master()));
-    let decoded = decode_master_parts(&shifted(master_bytes(&sample_master()))[1..]);
-    assert_eq!(decoded, Ok(sample_master()));
+    let bytes = master_bytes(&sample_shard_master());
+    assert_eq!(decode_master_parts(&bytes), Ok(sample_shard_master()));
+    assert_eq!(decode_master_parts(&shifted(bytes)[1..]), Ok(sample_shard_master()));
     for command in sample_commands() {
         assert_eq!(round_trip(&command), Ok(command));
     }
@@ -205,10 +204,9 @@ fn invalid_slot_ranges_are_rejected() {
         let args = schema::CommandArgs { order_type, order, author: None, amendment: None };
         let root = schema::Command::create(&mut body, &args);
         let refused = decode_command(&finish_body(body, root));
-        assert!(
-            matches!(refused, Err(MapBytesError::Wire(WireError::BadSlotRange { .. }))),
-            "{runs:?}: {refused:?}"
-        );
+        let is_bad_range =
+            matches!(refused, Err(MapBytesError::Wire(WireError::BadSlotRange { .. })));
+        assert!(is_bad_range, "{runs:?}: {refused:?}");
     }
 }
 
@@ -223,7 +221,7 @@ fn exceeded_limits_are_named_in_the_error() {
     let split = Map { groups: vec![sample_group(1); 16_385], ..sample_map() };
     let decoded = decode_map_parts(&encode_map_parts(&split));
     assert_eq!(decoded, Err(too_many("groups", 16_385, 16_384)));
-    let old = Master { history: vec![empty_change(); 4_097], ..sample_master() };
+    let old = Master { map_history: vec![empty_map_change(); 4_097], ..sample_shard_master() };
     assert_eq!(decode_master_parts(&master_bytes(&old)), Err(too_many("epochs", 4_097, 4_096)));
 }
 
@@ -247,11 +245,11 @@ fn unknown_values_are_named_in_the_error() {
 
 #[test]
 fn a_truncated_state_does_not_decode_as_the_original() {
-    let bytes = master_bytes(&sample_master());
+    let bytes = master_bytes(&sample_shard_master());
     // Skip the last eight bytes, which may be padding.
     for length in 0..bytes.len() - 8 {
         let read = decode_master_parts(&bytes[..length]);
-        assert!(read != Ok(sample_master()), "{length} of {} bytes", bytes.len());
+        assert!(read != Ok(sample_shard_master()), "{length} of {} bytes", bytes.len());
     }
     assert!(decode_map_parts(&[]).is_err() && decode_command(&[]).is_err());
 }
@@ -261,8 +259,8 @@ fn a_truncated_state_does_not_decode_as_the_original() {
 fn many_epochs_are_read() {
     let change =
         Change { moved_ranges: vec![sample_map().slot_ranges[0]; 8_192], ..sample_change() };
-    let scattered = Master { history: vec![change; 32], ..sample_master() };
+    let scattered = Master { map_history: vec![change; 32], ..sample_shard_master() };
     assert_eq!(decode_master_parts(&master_bytes(&scattered)), Ok(scattered));
-    let many = Master { history: vec![empty_change(); 4_095], ..sample_master() };
+    let many = Master { map_history: vec![empty_map_change(); 4_095], ..sample_shard_master() };
     assert_eq!(decode_master_parts(&master_bytes(&many)), Ok(many));
 }

@@ -140,13 +140,13 @@ impl RequestParser {
 
     /// Returns the ranges of the arguments parsed so far, and the buffer that they refer to.
     #[inline]
-    pub fn ranges<'a>(&'a self, bytes: &'a [u8]) -> (&'a [Range<usize>], &'a [u8]) {
+    pub fn argument_ranges<'a>(&'a self, bytes: &'a [u8]) -> (&'a [Range<usize>], &'a [u8]) {
         (&self.arguments, if self.is_inline { &self.words } else { bytes })
     }
 
     /// Frees the memory that only long commands need. Call it between two commands.
     #[inline]
-    pub fn shrink(&mut self) {
+    pub fn shrink_buffers(&mut self) {
         if self.arguments.capacity() > RETAINED_ARGUMENTS_MAX
             || self.words.capacity() > RETAINED_INLINE_BYTES
         {

@@ -11,8 +11,8 @@ const LENGTH_LINE_MAX: usize = 32;
 /// Parses the remainder of a long command without buffering it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamingParser {
-    /// The number of arguments that have not started.
-    pub(super) arguments: usize,
+    /// The number of the command's arguments whose parsing has not begun.
+    pub(super) arguments_left: usize,
     /// The remaining bytes of the current argument, including its CRLF.
     pub(super) remaining_bytes: usize,
     /// The received part of the next argument's length line.
@@ -29,13 +29,13 @@ pub enum Chunk<'a> {
 }
 
 impl StreamingParser {
-    pub(super) const fn new(arguments: usize, remaining_bytes: usize) -> Self {
-        Self { arguments, remaining_bytes, length_line: Vec::new() }
+    pub(super) const fn new(arguments_left: usize, remaining_bytes: usize) -> Self {
+        Self { arguments_left, remaining_bytes, length_line: Vec::new() }
     }
 
     /// How many arguments have not begun.
     pub const fn arguments_left(&self) -> usize {
-        self.arguments
+        self.arguments_left
     }
 
     /// Returns the remaining bytes of the current argument, if one has started.
@@ -45,7 +45,7 @@ impl StreamingParser {
 
     /// Whether the command has ended.
     pub const fn is_finished(&self) -> bool {
-        self.arguments == 0 && self.remaining_bytes == 0
+        self.arguments_left == 0 && self.remaining_bytes == 0
     }
 
     /// Consumes the next fragment from `bytes`; `None` at the end of the input or of the command.
@@ -70,7 +70,7 @@ impl StreamingParser {
             self.length_line.push(byte);
             if byte == b'\n' {
                 let length = self.parse_length_line()?;
-                (self.remaining_bytes, self.arguments) = (length + 2, self.arguments - 1);
+                (self.remaining_bytes, self.arguments_left) = (length + 2, self.arguments_left - 1);
                 self.length_line.clear();
                 return Ok(Some(Chunk::Length(length)));
             }

@@ -36,7 +36,7 @@ fn what_the_cluster_version_lacks_is_found_before_the_flush() {
 #[test]
 fn expiring_fields_are_refused_by_version_4_before_the_flush() {
     let (mut file, mut hash) = (Writer::new(Vec::new()), Collection::new(Type::Hash));
-    hash.push_expiring(b"field", b"value", 1 << 43);
+    hash.push_field_with_expiry(b"field", b"value", 1 << 43);
     file.write_collection(b"hash", &hash, None).expect("room");
     let file = file.finish().expect("room");
     for (version, is_refused) in [(4, true), (5, false)] {

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite, Tls12CipherSuite, version};
 use sunstar::client::{Access, ClientTls};
-use sunstar::tls::provider;
+use sunstar::tls::crypto_provider;
 
 use super::site::{Site, TLS};
 use crate::support::ONE;
@@ -24,8 +24,8 @@ fn short_lived(site: &Site, confidentiality_limit: u64) -> ClientTls {
         let common = CipherSuiteCommon { confidentiality_limit, ..own.common };
         Some(SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, ..*own }))))
     };
-    let cipher_suites = provider().cipher_suites.iter().filter_map(shorten).collect();
-    let provider = Arc::new(CryptoProvider { cipher_suites, ..(*provider()).clone() });
+    let cipher_suites = crypto_provider().cipher_suites.iter().filter_map(shorten).collect();
+    let provider = Arc::new(CryptoProvider { cipher_suites, ..(*crypto_provider()).clone() });
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(&site.authority.file).unwrap()).unwrap();
     let builder =

@@ -13,7 +13,7 @@ use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_backup::{
-    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response, Verifier,
+    Backup, BackupError, BackupIds, BackupIo, Progress, ReplicaId, Request, Response, Verifier,
 };
 
 use super::clients::{Counter, number};
@@ -37,8 +37,8 @@ pub(super) struct World {
     /// Rounds for which the answers to pins are late, as if one of them waited behind a script.
     pub(super) pin_rounds: usize,
     /// The requests that are resent periodically, and the time at which resending stops.
-    repeated: (Vec<(Replica, Request)>, Time),
-    pinned: BTreeMap<Replica, Index>,
+    repeated: (Vec<(ReplicaId, Request)>, Time),
+    pinned: BTreeMap<ReplicaId, Index>,
     counters: Vec<Counter>,
     parts: Vec<Vec<u8>>,
     connections: u64,
@@ -67,7 +67,7 @@ impl World {
     /// Retries until a restore point is added, and panics after 50 failures.
     pub(super) fn insist(&mut self, backup: &mut Backup) {
         let mut errors = Vec::new();
-        while let Err(error) = backup.add_point(self) {
+        while let Err(error) = backup.add_restore_point(self) {
             errors.push(error);
             assert!(errors.len() < 50, "{errors:?}");
             self.run(100);
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    fn forge(&mut self, (replica, question): &(Replica, Request), response: &mut Response) {
+    fn forge(&mut self, (replica, question): &(ReplicaId, Request), response: &mut Response) {
         if let Request::Backup(_, BackupStep::PinSnapshot { .. }) = question {
             let snapshot = PinnedSnapshotInfo::parse(&response.value).expect("well formed");
             self.pinned.insert(*replica, snapshot.index);
@@ -231,7 +231,7 @@ impl World {
     }
 }
 
-pub(crate) fn encode((replica, question): &(Replica, Request)) -> (NodeId, Vec<u8>) {
+pub(crate) fn encode((replica, question): &(ReplicaId, Request)) -> (NodeId, Vec<u8>) {
     let mut frame = Vec::new();
     question.encode(0, replica.group, &mut frame);
     (replica.node, frame)
@@ -250,7 +250,7 @@ impl BackupIo for World {
         Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
     }
 
-    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+    fn exchange(&mut self, questions: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>> {
         let replies = self.deliver(&questions.iter().map(encode).collect::<Vec<_>>());
         if let [(_, Request::Backup(_, BackupStep::PinSnapshot { .. })), ..] = questions {
             self.delay_pins();
@@ -273,7 +273,7 @@ impl BackupIo for World {
         replies.into_iter().zip(questions).map(decode).collect()
     }
 
-    fn repeat(&mut self, questions: &[(Replica, Request)], limit: Micros) {
+    fn repeat(&mut self, questions: &[(ReplicaId, Request)], limit: Micros) {
         self.repeated = (questions.to_vec(), self.cluster.now + limit);
     }
 

@@ -2,7 +2,7 @@
 
 use sunstar::base::checksum::crc32c_append;
 use sunstar::base::{CoreId, Micros, NodeId, PeerCore, Time};
-use sunstar::reactor::{Effects, Input, MapWrite};
+use sunstar::reactor::{Effects, Input, ShardMapWrite};
 use sunstar::wire::pubsub::ToGateway;
 
 use super::super::disk::Completion;
@@ -83,8 +83,8 @@ impl Cluster {
         let disk = self.disks.get_mut(&id).expect("every node has a disk");
         let node = self.nodes.get_mut(&id).expect("it runs");
         let full = self.full.contains(&id);
-        self.hurried.extend(effects.urgent_segment.map(|segment| (id, segment)));
-        for prepare in effects.prepare_segments {
+        self.hurried.extend(effects.segment_awaited_by_log.map(|segment| (id, segment)));
+        for prepare in effects.segments_to_create {
             if full {
                 self.no_room += 1;
                 self.without_room.insert(id, prepare.segment);
@@ -103,7 +103,7 @@ impl Cluster {
             self.trace = crc32c_append(self.trace, &write.bytes);
             node.completions.push((due, Completion::Log(write)));
         }
-        for read in effects.log_reads {
+        for read in effects.log_read_requests {
             node.completions.push((now, Completion::Read(read)));
         }
         for write in effects.snapshot_writes {
@@ -131,14 +131,14 @@ impl Cluster {
         }
         self.admin_answers.extend(effects.admin_answers);
         self.changes.entry(id).or_default().extend(effects.invalidations);
-        if let Some(MapWrite { epoch, bytes }) = effects.map_write
+        if let Some(ShardMapWrite { epoch, bytes }) = effects.shard_map_write
             && !self.keep_no_map.contains(&id)
         {
             disk.map = Some(bytes);
             node.completions.push((now, Completion::Map(epoch)));
         }
         self.users.extend(effects.user_table.map(|users| (id, users)));
-        if let Some(table) = effects.users_write.filter(|_| !self.keep_no_map.contains(&id)) {
+        if let Some(table) = effects.user_table_write.filter(|_| !self.keep_no_map.contains(&id)) {
             node.completions.push((now, Completion::Users(table.version)));
             disk.users = table;
         }

@@ -27,12 +27,12 @@ impl Door {
         let settings = Settings {
             client_address: info.expect("a node of the cluster").client_address.clone(),
             seed: self.random.u64(..),
-            wall_offset: self.cluster.wall_offset(node),
+            wall_clock_offset_us: self.cluster.wall_offset(node),
             ..self.settings.clone()
         };
         let mut gateway = Gateway::new(settings, TopologyView { node, ..view(&self.cluster) });
         gateway.set_cluster_version(ClusterVersion::NEWEST);
-        gateway.enable_tracking_barriers();
+        gateway.enable_invalidation_barriers();
         gateway.enable_cross_group_txns();
         self.cluster.gateways.insert(node, Vec::new());
         self.keepers.remove(&node);

@@ -38,7 +38,7 @@ impl Door {
         settings.set(name, value);
         let guard = self.keepers.entry(at).or_default().guard.clone();
         let version = guard.borrow().users().version() + 1;
-        let edited = guard.borrow().users().apply(&Edit::Configure(settings), acl_lookup, [7; 32]);
+        let edited = guard.borrow().users().apply(&Edit::ConfigSet(settings), acl_lookup, [7; 32]);
         let table = UserTable { version, bytes: edited.expect("it fits").0 };
         let request = Box::new(MasterRequest::SetUsers(table));
         self.cluster.step(at, Input::AskMaster { ticket: at.0 << 32, request });
@@ -55,17 +55,17 @@ impl Door {
             self.at(at).set_acl(&keeper.guard);
         }
         if let Some(settings) = self.at(at).unstored_settings() {
-            keeper.editor.auto_store_settings(settings, &keeper.guard.borrow(), now);
+            keeper.editor.store_unstored_settings(settings, &keeper.guard.borrow(), now);
         }
         // A ticket has the node ID in its high half and the editor's attempt number in its low half.
         for it in self.cluster.admin_answers.extract_if(.., |it| it.ticket >> 32 == at.0) {
-            let AdminOutcome::Placement(answer) = it.answer else { panic!("no group is asked") };
+            let AdminOutcome::ShardMaster(answer) = it.answer else { panic!("no group is asked") };
             let answer = answer.map(drop).map_err(|refusal| refusal.message);
             keeper.editor.handle_result(it.ticket ^ at.0 << 32, answer, now);
         }
         while let Some(output) = keeper.editor.poll(&keeper.guard.borrow(), now) {
             match output {
-                EditorOutput::Propose(attempt, table) => {
+                EditorOutput::ProposeUsers(attempt, table) => {
                     let request = Box::new(MasterRequest::SetUsers(table));
                     self.cluster
                         .step(at, Input::AskMaster { ticket: at.0 << 32 | attempt, request });

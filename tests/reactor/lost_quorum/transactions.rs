@@ -38,7 +38,7 @@ fn resolved(cluster: Cluster) -> Door {
         if unfinished.is_empty() {
             return door;
         }
-        door.gateway.resolve_abandoned(&unfinished, door.cluster.now);
+        door.gateway.resolve_abandoned_txns(&unfinished, door.cluster.now);
         door.pass(100);
     }
     panic!("something stays held");

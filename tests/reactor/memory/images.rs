@@ -5,7 +5,7 @@ use sunstar::wire::client::{encode_map_request, parse_reply};
 use sunstar::wire::frame::scan_trusted;
 use sunstar::wire::map::{ClusterView, parse_map_reply};
 use sunstar_backup::{
-    Backup, BackupError, BackupIds, BackupIo, Progress, Replica, Request, Response,
+    Backup, BackupError, BackupIds, BackupIo, Progress, ReplicaId, Request, Response,
 };
 
 use super::{G1, MIB, N1, N3, ROUNDS, restart_with, started, state};
@@ -60,9 +60,9 @@ impl Scene {
         for &node in &self.members {
             let Some(node) = self.cluster.nodes.get(&node) else { continue };
             let view = node.reactor.memory_usage();
-            let held = view.state_bytes + view.image_bytes + view.incoming_snapshot_bytes;
+            let held = view.state_bytes + view.cow_image_bytes + view.incoming_snapshot_bytes;
             assert!(held <= self.memory * 7 / 5 + LAG, "{view:?}");
-            self.peak = self.peak.max(view.image_bytes);
+            self.peak = self.peak.max(view.cow_image_bytes);
         }
     }
 
@@ -104,7 +104,7 @@ impl BackupIo for Scene {
         Ok(parse_map_reply(&scan_trusted(&reply).expect("a frame")).expect("a map").1)
     }
 
-    fn exchange(&mut self, questions: &[(Replica, Request)]) -> Vec<Result<Response, String>> {
+    fn exchange(&mut self, questions: &[(ReplicaId, Request)]) -> Vec<Result<Response, String>> {
         let ask = |(node, request)| {
             let reply = self.ask(node, request);
             let frame = scan_trusted(&reply).expect("a frame");
@@ -128,7 +128,7 @@ impl BackupIo for Scene {
 fn a_backup_follows_a_full_node_that_is_written_over() {
     let mut scene = Scene::new(started(1, 1, 8 * MIB), 8 * MIB, "key", 7 * MIB);
     let mut backup = Backup::create(&mut scene, BackupIds::default()).expect("storing cannot fail");
-    let failures: Vec<_> = (0..3).map(|_| backup.add_point(&mut scene).is_err()).collect();
+    let failures: Vec<_> = (0..3).map(|_| backup.add_restore_point(&mut scene).is_err()).collect();
     assert_eq!(failures, [true, false, false], "the first cut is dropped, and no other");
     assert!(scene.written > scene.keys.len() && scene.peak > 2 * MIB, "it was tried");
 }

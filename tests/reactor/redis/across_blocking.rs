@@ -79,7 +79,8 @@ fn a_reader_that_waits_is_not_disturbed_by_another_type_or_by_a_move() {
     door.pass(2_000);
     let map = door.cluster.map_of(NodeId(1));
     assert_eq!(map.group_of(Slot::of_key(b"a")), to);
-    door.gateway.update_view(TopologyView { map: map.into(), ..door.gateway.view().clone() });
+    door.gateway
+        .update_topology(TopologyView { map: map.into(), ..door.gateway.topology().clone() });
     assert_eq!(door.hear(reader), "");
     door.say_briefly(writer, "XADD b 1-1 f v");
     assert_eq!(door.hear(reader), format!("*1 {}", entry("b", "1-1")));

@@ -26,7 +26,7 @@ fn copies_after(door: &mut Door, rounds: usize) -> usize {
 
 fn replicas_with_copies(door: &Door) -> usize {
     let nodes = door.cluster.ids().into_iter();
-    nodes.map(|node| door.cluster.reactor(node).replicas_with_read_copies()).sum()
+    nodes.map(|node| door.cluster.reactor(node).count_read_buffer_replicas()).sum()
 }
 
 #[test]

@@ -109,10 +109,10 @@ fn an_outdated_fence_costs_one_attempt() {
 #[test]
 fn nothing_is_held_for_a_home_that_is_down() {
     let (mut door, client) = door_after(&[]);
-    let (mut view, other) = (door.gateway.view().clone(), door.connect(2));
+    let (mut view, other) = (door.gateway.topology().clone(), door.connect(2));
     view.leaders.remove(&view.map.group_of(Slot::of_key(b"a")));
     view.nodes.values_mut().for_each(|node| node.is_up = false);
-    door.gateway.update_view(view);
+    door.gateway.update_topology(view);
     door.lost = Some(b"\0TRY");
     door.say_briefly(client, "MSET a 1 b 1");
     assert_eq!(door.say_briefly(other, "INCR b"), ":1");

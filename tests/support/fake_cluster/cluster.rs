@@ -199,7 +199,7 @@ impl FakeCluster {
         let state = self.connections.get_mut(&connection).expect("it was heard");
         if frame.kind == FrameKind::ClientHello {
             let hello = ClientHello::parse(frame).expect("a sound hello");
-            state.core = ShardMap::home_core(hello.group, smp);
+            state.core = ShardMap::core_of_group(hello.group, smp);
             let (protocol, cluster) = (PROTOCOL_VERSION, ClusterId(7));
             let (node, core, refusal) = (state.node, state.core, None);
             return ClientHelloReply { protocol, cluster, node, core, smp, refusal }.encode(out);
@@ -207,7 +207,7 @@ impl FakeCluster {
         let (node, core) = (state.node, state.core);
         let request = parse_request(frame).expect("a sound request");
         if let Some(group) = group_of(&request) {
-            self.forwarded += u64::from(ShardMap::home_core(group, smp) != core);
+            self.forwarded += u64::from(ShardMap::core_of_group(group, smp) != core);
             if self.mute.contains(&group) {
                 return;
             }

@@ -4,7 +4,9 @@ use std::fmt;
 use std::io::BufRead as _;
 
 use serde_json::json;
-use sunstar_serial::{Header, History, Summary, Transaction, TxnRef, Verdict, check_with_effort};
+use sunstar_serial::{
+    Header, History, Summary, Transaction, TxnRef, Verdict, check_with_search_budget,
+};
 
 use crate::input::Input;
 use crate::watch::Watch;
@@ -38,7 +40,7 @@ pub(crate) fn check(
         read(input?.expect_transactions(true)?, &mut header, &mut history, &mut places)?;
     }
     let read_s = watch.lap();
-    let verdict = check_with_effort(&history, effort);
+    let verdict = check_with_search_budget(&history, effort);
     Ok(Judgement { summary: history.summary(), verdict, places, read_s, total_s: watch.total() })
 }
 
@@ -57,7 +59,7 @@ fn read(
             .map_err(|_| at(&"the line is not UTF-8: write binary values in hexadecimal"))?;
         if number == 1 {
             let header = Header::from_json(&line).map_err(|error| at(&error))?;
-            if first_header.get_or_insert_with(|| header.clone()).clock != header.clock {
+            if first_header.get_or_insert_with(|| header.clone()).clock_id != header.clock_id {
                 return Err(at(&"the first file names another clock: record all on one machine"));
             }
         } else if !line.trim().is_empty() {
@@ -88,10 +90,12 @@ impl Judgement {
         };
         let (verdict, anomalies, count, furthest) = match &self.verdict {
             Verdict::Serializable { .. } => ("serializable", &[][..], 0, None),
-            Verdict::Violated { anomalies, count, .. } => {
+            Verdict::Violated { anomalies, anomaly_count: count, .. } => {
                 ("violated", &anomalies[..], *count, None)
             }
-            Verdict::Undecided { stuck_at, .. } => ("undecided", &[][..], 0, Some(cite(stuck_at))),
+            Verdict::Undecided { unplaceable_txn, .. } => {
+                ("undecided", &[][..], 0, Some(cite(unplaceable_txn)))
+            }
             other => unreachable!("a verdict that this program was not taught: {other:?}"),
         };
         let anomalies = anomalies.iter().map(|anomaly| {
@@ -133,7 +137,7 @@ impl fmt::Display for Judgement {
             Verdict::Serializable { .. } => {
                 write!(f, "strictly serializable: checked in {total_s:.2} s")
             }
-            Verdict::Violated { anomalies, count, .. } => {
+            Verdict::Violated { anomalies, anomaly_count: count, .. } => {
                 for anomaly in anomalies {
                     writeln!(f, "\n{}", anomaly.kind)?;
                     anomaly.text.lines().try_for_each(|line| writeln!(f, "  {line}"))?;
@@ -147,12 +151,12 @@ impl fmt::Display for Judgement {
                     "\nNOT strictly serializable: anomalies found {count}, shown {shown}, in {total_s:.2} s"
                 )
             }
-            Verdict::Undecided { stuck_at, .. } => {
+            Verdict::Undecided { unplaceable_txn, .. } => {
                 writeln!(
                     f,
                     "No anomaly was found, but no valid order either. The search did not get past"
                 )?;
-                writeln!(f, "    {}", self.cite(stuck_at))?;
+                writeln!(f, "    {}", self.cite(unplaceable_txn))?;
                 writeln!(
                     f,
                     "Raise --effort, use fewer clients, or use lists, which are always decided."

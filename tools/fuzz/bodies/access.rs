@@ -23,7 +23,7 @@ pub(super) fn stranger(input: &[u8]) {
         while let Some(output) = gateway.poll() {
             match output {
                 Output::Send { bytes, .. } => replies.extend(bytes),
-                Output::ClientIo(_) | Output::ToCore { .. } | Output::EditUsers { .. } => {
+                Output::EmbeddedClientIo(_) | Output::ToCore { .. } | Output::EditUsers { .. } => {
                     panic!("{output:?}")
                 }
                 _ => {}
@@ -38,14 +38,14 @@ pub(super) fn stranger(input: &[u8]) {
 fn gateway(initial_password: Option<Digest>) -> Gateway {
     let settings = Settings {
         core: 0,
-        smp: 1,
+        core_count: 1,
         client_address: "n1:1".to_owned(),
         listeners: vec![([127, 0, 0, 1], 1).into()],
-        proxies: true,
+        proxies_commands: true,
         command_timeout: Micros(1_000_000),
         seed: 1,
         started_at: Time(0),
-        wall_offset: 0,
+        wall_clock_offset_us: 0,
         memory_max: 1 << 30,
         process_id: 1,
         run_id: String::new(),

@@ -3,7 +3,7 @@
 use sunstar::base::call::{call_of, push_argument};
 use sunstar::base::checksum::crc32c;
 use sunstar::base::{Slot, WallTime};
-use sunstar::kv::{PieceSummary, SlotContent, SlotError};
+use sunstar::kv::{SlotChunkSummary, SlotContent, SlotError};
 use sunstar::wire::backup::SlotOffsets;
 use sunstar_backup::{Verifier, file_name, parse_file_number};
 
@@ -20,7 +20,7 @@ pub(super) fn part(input: &[u8]) {
     }
     if let Some(cut) = part.restore_point {
         assert!(cut.time > WallTime(0));
-        let offsets = &cut.expiry_offsets;
+        let offsets = &cut.wall_clock_offsets;
         assert!(offsets.iter().take(64).all(|(slot, ahead)| offsets.get(slot) == ahead));
     }
 }
@@ -30,7 +30,7 @@ pub(super) fn part_seeds() -> Vec<Vec<u8>> {
     let piece = piece_seeds().remove(0);
     let mut part = [&b"SUNSTARB\x01\0\0\0"[..], &[7; 16], &[0; 12], &[1]].concat();
     push_argument(&mut part, &piece);
-    let content = PieceSummary::parse(&piece).expect("of our own writing").new_hash;
+    let content = SlotChunkSummary::parse(&piece).expect("of our own writing").hash_after;
     let mut cut = [1, 9, content].map(u64::to_le_bytes).concat();
     Slot::all().map(|slot| (slot, -2)).collect::<SlotOffsets>().encode(&mut cut);
     part.push(2);
@@ -67,5 +67,5 @@ pub(super) fn piece(input: &[u8]) {
 
 pub(super) fn piece_seeds() -> Vec<Vec<u8>> {
     let image = Replica::filled().machine.backup_view();
-    vec![image.slot_chunks(slot(), None).next_piece(1 << 16).expect("the slot has keys")]
+    vec![image.slot_chunks(slot(), None).next_chunk(1 << 16).expect("the slot has keys")]
 }

@@ -56,7 +56,7 @@ impl Replica {
         let (sequence, operation) = (Sequence(index.0 - 1), Operation::Call { slot: slot(), call });
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("it is open");
         let answer =
-            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
+            batch.apply(Position { index, within_entry: 0 }, Some(Command { sequence, operation }));
         let Some(reply) = answer.reply else { return Vec::new() };
         let converted = convert(&reply, Protocol::Resp2, &mut Vec::new());
         assert!(converted.is_ok(), "{}", reply.escape_ascii());

@@ -22,7 +22,7 @@ pub(super) fn execute(input: &[u8]) {
     while !cursor.is_empty() {
         index += 1;
         machine.begin_entry(Index(index), Term(1), WallTime(index));
-        let place = Position { index: Index(index), position: 0 };
+        let place = Position { index: Index(index), within_entry: 0 };
         match cursor.below(8) {
             0 => machine = through_snapshot(&machine, GROUP),
             1 if !first_answers.is_empty() => {
@@ -32,7 +32,7 @@ pub(super) fn execute(input: &[u8]) {
                     Command { sequence: Sequence(sequence), operation: of(key, operation) };
                 let mut batch = machine.begin_batch(session, Sequence(1)).expect("it is open");
                 let answer = batch.apply(place, Some(command));
-                assert_eq!(answer, Answer { duplicate: true, ..first.clone() });
+                assert_eq!(answer, Answer { is_duplicate: true, ..first.clone() });
             }
             _ => {
                 let key = vec![b'k', cursor.below(5)];
@@ -44,13 +44,13 @@ pub(super) fn execute(input: &[u8]) {
                 let answer = batch.apply(place, Some(command));
                 let (status, number, _) = store.execute(&key, &operation);
                 assert_eq!((name(answer.status), answer.number), (Some(status), number));
-                assert_eq!((answer.logged_at, answer.duplicate), (place, false));
+                assert_eq!((answer.log_position, answer.is_duplicate), (place, false));
                 first_answers.insert(sequence, (key, operation, answer));
             }
         }
     }
-    assert_eq!(machine.key_count(), store.keys.len() as u64);
-    for (key, value) in &store.keys {
+    assert_eq!(machine.key_count(), store.values_by_key.len() as u64);
+    for (key, value) in &store.values_by_key {
         assert_eq!(machine.get(key).expect("owned"), Some(value.as_slice()));
     }
     assert_eq!(machine.state_hash(), machine.recomputed_state_hash());

@@ -2,7 +2,7 @@
 
 use sunstar::base::limits::{CLIENT_FRAME_BODY_MAX, PEER_FRAME_BODY_MAX};
 use sunstar::base::{AlignedBuf, GroupId, Index, NodeId, Sequence, SessionId, Slot, Term};
-use sunstar::wire::allowance::{GrowthLimitView, OnMemoryFull, encode_allowance};
+use sunstar::wire::allowance::{OnMemoryFull, StateSizeLimitView, encode_size_limit};
 use sunstar::wire::backup::{BackupRequest, BackupStep, FetchRequest};
 use sunstar::wire::client::{
     Answer, Operation, OperationKind, Outcome, ReplyBuilder, ReplyHead, Request, RequestBuilder,
@@ -72,8 +72,9 @@ pub(super) fn control(input: &[u8]) {
             request.encode(&mut again);
             as_written(&again, |frame| assert_eq!(BackupRequest::parse(frame).ok(), Some(request)));
         }
-        let _ = GrowthLimitView::parse(frame).map(|allowance| allowance.node_memory(NodeId(1)));
-        let _ = (Order::raised_version(frame.bytes), Order::wall_time_offset(frame.bytes));
+        let _ = StateSizeLimitView::parse(frame)
+            .map(|allowance| allowance.node_memory_limit(NodeId(1)));
+        let _ = (Order::new_cluster_version(frame.bytes), Order::wall_time_offset(frame.bytes));
     });
 }
 
@@ -173,7 +174,7 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     let (epoch, group, slot, transfer) = (3, GroupId(2), Slot::of_key(b"a"), Index(9));
     let runs = |first| vec![SlotRun { first, last: first + 9, group }];
     add(&|out| {
-        Order::Adopt { epoch, created_epoch: 2, owned_slots: runs(0), lost_slots: runs(50) }
+        Order::Adopt { epoch, group_creation_epoch: 2, owned_slots: runs(0), lost_slots: runs(50) }
             .encode(out);
     });
     add(&|out| Order::Serve { epoch, slot, transfer }.encode(out));
@@ -185,7 +186,7 @@ pub(super) fn control_seeds() -> Vec<Vec<u8>> {
     add(&|out| Message::Pull { epoch, group, slot, transfer, chunk: 1, quota: 99 }.encode(out));
     add(&|out| Message::PieceSent { epoch, slot, transfer, bytes: b"piece" }.encode(out));
     let memory = [(NodeId(1), 1 << 30)];
-    add(&|out| encode_allowance(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
+    add(&|out| encode_size_limit(1 << 20, OnMemoryFull::Reject, None, memory.into_iter(), out));
     let fetch = FetchRequest { index: transfer, bytes: 99, next_chunk: 0, slots: vec![(slot, 7)] };
     let step = BackupStep::Fetch(fetch);
     add(&|out| BackupRequest { request: 1, group, backup_id: 2, step: step.clone() }.encode(out));

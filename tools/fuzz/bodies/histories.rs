@@ -2,7 +2,7 @@
 
 use sunstar::history::{
     History, HistoryParams, Outcome, Place, RecordsByKey, Writer, check_appends, check_counters,
-    check_order, check_replay, check_search, generate,
+    check_order, check_replay, generate, search_for_linearization,
 };
 
 /// Checks that a readable history round-trips, and that the checks terminate.
@@ -20,7 +20,7 @@ pub(super) fn read(input: &[u8]) {
     assert_eq!(again, history);
     let keys = RecordsByKey::from_records(&history.records);
     let replay = check_replay(&keys);
-    let search = check_search(&keys, 2_000);
+    let search = search_for_linearization(&keys, 2_000);
     let order = check_order(&keys);
     for finding in [check_appends(&keys), check_counters(&keys)] {
         let _ = finding.to_string();
@@ -33,7 +33,7 @@ pub(super) fn read(input: &[u8]) {
 }
 
 fn written(history: &History) -> Vec<u8> {
-    let mut writer = Writer::new(Vec::new(), &history.clock).expect("memory");
+    let mut writer = Writer::new(Vec::new(), &history.clock_id).expect("memory");
     for record in &history.records {
         writer.write(record).expect("memory");
     }
@@ -51,6 +51,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         rejected_per_mille: 50,
         seed,
     };
-    let history = |seed| History { clock: "virtual".to_owned(), records: generate(&shape(seed)) };
+    let history =
+        |seed| History { clock_id: "virtual".to_owned(), records: generate(&shape(seed)) };
     (0..6).map(|seed| written(&history(seed))).collect()
 }

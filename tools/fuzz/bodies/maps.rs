@@ -34,7 +34,7 @@ pub(super) fn read(input: &[u8]) {
 
 /// Looks up the map of every epoch, and applies one more command.
 fn use_all(master: &mut Master) {
-    let epochs: Vec<u64> = master.history().map(|change| change.epoch).collect();
+    let epochs: Vec<u64> = master.map_history().map(|change| change.epoch).collect();
     for epoch in epochs {
         assert!(master.map_at(epoch).is_some() && master.map_at(epoch - 1).is_some(), "{epoch}");
     }

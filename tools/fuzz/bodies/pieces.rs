@@ -30,7 +30,7 @@ fn pieces() -> Vec<Vec<u8>> {
             let key = [b'{', b'a', b'}', number];
             let operation = Operation::Put { key: &key, value };
             let command = Command { sequence: Sequence(sequence.into()), operation };
-            batch.apply(Position { index, position: 0 }, Some(command));
+            batch.apply(Position { index, within_entry: 0 }, Some(command));
         }
     };
     put(&mut source, 0..20, 1, b"a value");
@@ -39,9 +39,9 @@ fn pieces() -> Vec<Vec<u8>> {
     source.freeze_slot(slot()).expect("it is served");
     let last = source.export_slot(slot()).expect("it is frozen");
     let mut rounds = open.all_chunks(Index(1));
-    let mut pieces: Vec<_> = std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)).collect();
+    let mut pieces: Vec<_> = std::iter::from_fn(|| rounds.next_chunk(PIECE_BYTES)).collect();
     let mut rounds = last.changes_since(&open, Index(1), pieces.len() as u64);
-    pieces.extend(std::iter::from_fn(|| rounds.next_piece(PIECE_BYTES)));
+    pieces.extend(std::iter::from_fn(|| rounds.next_chunk(PIECE_BYTES)));
     pieces
 }
 
@@ -70,9 +70,9 @@ pub(super) fn take(input: &[u8]) {
     assert_eq!(machine.import_chunk(cursor.0), Ok(arrival), "again");
     assert_eq!(machine.state_hash(), after, "taken in twice");
     through_snapshot(&machine, GROUP);
-    if machine.serve_slot(slot(), arrival.id).is_ok() {
+    if machine.serve_imported_slot(slot(), arrival.id).is_ok() {
         assert_eq!(machine.slot_state(slot()), SlotState::Served);
-        assert!(arrival.round_done && arrival.is_final, "{arrival:?}");
+        assert!(arrival.is_round_done && arrival.is_final, "{arrival:?}");
         let content = machine.export_slot(slot()).expect("it is served").content_hash();
         assert_eq!(content, arrival.hash, "not what the source had");
     }

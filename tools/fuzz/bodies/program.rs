@@ -9,7 +9,9 @@ use super::texts;
 
 /// Checks that `config print` produces an equivalent configuration file.
 pub(super) fn configuration(input: &[u8]) {
-    let Some(printed) = parsers::reprint_config(&String::from_utf8_lossy(input)) else { return };
+    let Some(printed) = parsers::reprint_config(&String::from_utf8_lossy(input)) else {
+        return;
+    };
     let again = parsers::reprint_config(&printed).unwrap_or_else(|| panic!("refused:\n{printed}"));
     // The origin comments are ignored, because every default now comes from the file.
     let values = |file: &str| {
@@ -37,7 +39,8 @@ pub(super) fn configuration_seeds() -> Vec<Vec<u8>> {
 /// Checks that a flag's value round-trips through printing and parsing.
 pub(super) fn flag(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    for parse in [parsers::reprint_size, parsers::reprint_cpus, parsers::reprint_nodes] {
+    for parse in [parsers::reprint_size, parsers::reprint_cpu_list, parsers::reprint_initial_nodes]
+    {
         if let Some(printed) = parse(&text) {
             assert_eq!(parse(&printed).as_ref(), Some(&printed));
         }
@@ -113,9 +116,9 @@ pub(super) fn redis(input: &[u8]) {
         }
         assert_eq!(all.len(), u32::from(SLOT_COUNT), "an import would leave slots out");
     }
-    if let Some((commands, whole)) = parsers::log_commands(input) {
+    if let Some((commands, whole)) = parsers::parse_aof_commands(input) {
         let kept = &input[..usize::try_from(whole).expect("within the input")];
-        let (again, end) = parsers::log_commands(kept).expect("it was read before");
+        let (again, end) = parsers::parse_aof_commands(kept).expect("it was read before");
         assert!(end == whole && commands.starts_with(&again));
     }
     assert!(parsers::parse_manifest_entries(&text).len() <= text.lines().count());

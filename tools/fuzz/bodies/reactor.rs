@@ -16,7 +16,7 @@ use sunstar::wire::client::{
     Operation, OperationKind, RequestBuilder, encode_close_session, encode_open_session,
 };
 use sunstar::wire::frame::{FrameKind, append_frame};
-use sunstar::wire::peer::{AppendHead, HashMessage, PeerBatchBuilder, PeerBody, PeerEntry};
+use sunstar::wire::peer::{AppendHead, PeerBatchBuilder, PeerBody, PeerEntry, StateHashMessage};
 
 use super::cursor::Cursor;
 
@@ -61,18 +61,18 @@ impl Host {
             node: NodeId(1),
             incarnation: Incarnation(1),
             core: CoreId(0),
-            smp: 1,
+            core_count: 1,
             shard_map,
             seed: 1,
-            wall_offset: 1_700_000_000_000_000,
+            wall_clock_offset_us: 1_700_000_000_000_000,
             election_timeout: Micros::from_millis(100),
             heartbeat_interval: Micros::from_millis(10),
             lease: None,
             segment_bytes: SEGMENT_BYTES as u64,
-            log_salt_seed: 2,
+            segment_salt_seed: 2,
             log_writes_in_flight_max: 4,
             live_segments_max: 2,
-            entries_memory_max: 1 << 20,
+            entry_cache_bytes_max: 1 << 20,
             memory_max: 1 << 20,
             slot_chunk_bytes: 256 << 10,
         };
@@ -83,7 +83,7 @@ impl Host {
         let mut host = Self { reactor, now, segments: BTreeMap::new() };
         for node in 2..=nodes {
             let (node, incarnation) = (NodeId(node), Incarnation(node));
-            let up = Input::NodeUp { node, incarnation, is_first: true, smp: 1 };
+            let up = Input::NodeUp { node, incarnation, is_first_incarnation: true, core_count: 1 };
             host.reactor.step(host.now, up);
         }
         for _ in 0..40 {
@@ -100,7 +100,7 @@ impl Host {
         let mut effects = Effects::default();
         self.reactor.finish_turn(self.now, &mut effects);
         self.reactor.check_invariants();
-        for prepare in effects.prepare_segments {
+        for prepare in effects.segments_to_create {
             self.segments.insert(prepare.segment, vec![0; SEGMENT_BYTES]);
             self.reactor.step(self.now, Input::SegmentReady { segment: prepare.segment });
         }
@@ -110,7 +110,7 @@ impl Host {
             file[offset..offset + write.bytes.len()].copy_from_slice(&write.bytes);
             self.reactor.step(self.now, Input::LogWritten { write_id: write.write_id });
         }
-        for read in effects.log_reads {
+        for read in effects.log_read_requests {
             let offset = usize::try_from(read.offset).expect("within a segment");
             let bytes = &self.segments[&read.segment][offset..offset + read.length];
             self.reactor.step(self.now, Input::LogReadDone { id: read.read_id, bytes });
@@ -184,7 +184,12 @@ impl Host {
             1 => Input::PeerLinkReset { peer: PeerCore { node, core: CoreId(0) } },
             _ => {
                 let incarnation = Incarnation(node.0 + u64::from(cursor.below(2)));
-                Input::NodeUp { node, incarnation, is_first: cursor.flag(), smp: 1 }
+                Input::NodeUp {
+                    node,
+                    incarnation,
+                    is_first_incarnation: cursor.flag(),
+                    core_count: 1,
+                }
             }
         };
         self.reactor.step(self.now, input);
@@ -272,7 +277,7 @@ fn body<'a>(kind: u8, cursor: &mut Cursor<'a>) -> PeerBody<'a> {
             request: if cursor.flag() { 0 } else { cursor.number() },
             certain: cursor.flag(),
             blank: cursor.flag(),
-            last: cursor.flag().then(|| (Term(cursor.number()), index)),
+            last_entry: cursor.flag().then(|| (Term(cursor.number()), index)),
         },
         17 | 18 => PeerBody::SnapshotChunk {
             transfer: cursor.number(),
@@ -295,12 +300,12 @@ fn body<'a>(kind: u8, cursor: &mut Cursor<'a>) -> PeerBody<'a> {
         21 => PeerBody::AdminRequest { request: cursor.number(), body: cursor.bytes(60) },
         22 => PeerBody::AdminReply { request: cursor.number(), body: cursor.bytes(60) },
         _ => PeerBody::State(match cursor.below(6) {
-            0 => HashMessage::Ask { index },
-            1 => HashMessage::Answer { index, hash: cursor.number() },
-            2 => HashMessage::Quarantined { index },
-            3 => HashMessage::Verdict { index, hash: cursor.number() },
-            4 => HashMessage::Undecided { index, hash: cursor.number() },
-            _ => HashMessage::Wants,
+            0 => StateHashMessage::Ask { index },
+            1 => StateHashMessage::Answer { index, hash: cursor.number() },
+            2 => StateHashMessage::Quarantined { index },
+            3 => StateHashMessage::Verdict { index, hash: cursor.number() },
+            4 => StateHashMessage::Undecided { index, hash: cursor.number() },
+            _ => StateHashMessage::Wants,
         }),
     }
 }

@@ -4,7 +4,7 @@ use sunstar::base::checksum::crc32c;
 use sunstar::base::{Bytes, ClusterId, GroupId, Index, Micros, NodeId, Slot};
 use sunstar::merge::Cut;
 use sunstar::raft::Configuration;
-use sunstar::wal::MapFile;
+use sunstar::wal::ShardMapFile;
 use sunstar::wire::backup::{FetchReply, PinnedSnapshotInfo};
 use sunstar::wire::pubsub::{
     Batch, BatchId, KeyspaceEventsConfig, Kind, Packet, PubSubReply, Request,
@@ -43,7 +43,7 @@ pub(super) fn read(input: &[u8]) {
             if let Some(checked) = bytes.get(12..) {
                 file[8..12].copy_from_slice(&crc32c(checked).to_le_bytes());
             }
-            let Ok(read) = MapFile::decode(&file) else { return };
+            let Ok(read) = ShardMapFile::decode(&file) else { return };
             assert_eq!(read.encode(), file);
         }
     }
@@ -55,7 +55,12 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     batch.push(Request::ListChannels(Kind::Pattern, b"*"));
     batch.push(Request::Configure(KeyspaceEventsConfig::default()));
     batch.push(Request::MessagesLost(Micros(5)));
-    batch.push(Request::Begin(BatchId { run_id: 3, number: 4 }, Kind::Channel, b"news", 2 << 20));
+    batch.push(Request::BeginLongMessage(
+        BatchId { run_id: 3, number: 4 },
+        Kind::Channel,
+        b"news",
+        2 << 20,
+    ));
     batch.push(Request::Chunk(BatchId { run_id: 3, number: 4 }, 0, b"bytes"));
     let answer =
         PubSubReply { match_count: 2, names: [b"news".to_vec()].into(), is_partial: false };
@@ -72,7 +77,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         (2, FetchReply { slots_done: 1, chunks: vec![b"one".to_vec(), b"two".to_vec()] }.encode()),
         (3, cut.encode()),
         (4, configuration.encode().to_vec()),
-        (5, MapFile { cluster: ClusterId(7), epoch: 3, map: b"a map".to_vec() }.encode()),
+        (5, ShardMapFile { cluster: ClusterId(7), epoch: 3, map: b"a map".to_vec() }.encode()),
     ]
     .map(|(kind, bytes)| [vec![kind], bytes].concat())
     .to_vec()

@@ -102,7 +102,7 @@ fn machine() -> Machine {
         let key = [b'k', number];
         let operation = Operation::Put { key: &key, value: &[number; 30] };
         let sequence = Sequence(u64::from(number) + 1);
-        let place = Position { index: Index(2), position: number.into() };
+        let place = Position { index: Index(2), within_entry: number.into() };
         batch.apply(place, Some(Command { sequence, operation }));
     }
     machine

@@ -28,7 +28,7 @@ pub(super) fn decode(input: &[u8]) {
             let crc = crc32c(&slot[12..]);
             slot[8..12].copy_from_slice(&crc.to_le_bytes());
         }
-        let _ = Superblock::inspect_slot(slot, u8::try_from(number).expect("two slots"));
+        let _ = Superblock::inspect_copy(slot, u8::try_from(number).expect("two slots"));
     }
     if let Ok((found, slot)) = Superblock::decode([&slots[0], &slots[1]]) {
         // An accepted superblock must round-trip.
@@ -49,8 +49,8 @@ fn superblock(sequence: u64) -> Superblock {
         initial_group_count: 4,
         segment_bytes: 64 << 20,
         generation: 0,
-        log_seed: 9,
-        core_mapping: Superblock::CORE_MAPPING,
+        segment_salt_seed: 9,
+        core_mapping: Superblock::CORE_MAPPING_VERSION,
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
 use sunstar::base::{GroupId, Incarnation, NodeId, decimal, float, glob, slot_runs};
-use sunstar::peering::Incarnations;
+use sunstar::peering::PeerIncarnationTable;
 
 /// Checks that any parsed value round-trips through printing.
 pub(super) fn numbers(input: &[u8]) {
@@ -24,8 +24,8 @@ pub(super) fn numbers(input: &[u8]) {
         assert!(slot_runs::count(&runs) > 0);
         assert_eq!(slot_runs::parse(&slot_runs::format(&runs)), Ok(runs));
     }
-    if let Some(noted) = Incarnations::parse(&text).map(|it| it.to_string()) {
-        assert_eq!(Incarnations::parse(&noted).map(|it| it.to_string()), Some(noted));
+    if let Some(noted) = PeerIncarnationTable::parse(&text).map(|it| it.to_string()) {
+        assert_eq!(PeerIncarnationTable::parse(&noted).map(|it| it.to_string()), Some(noted));
     }
 }
 

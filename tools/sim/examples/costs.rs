@@ -37,7 +37,7 @@ fn main() {
             let NodeCosts {
                 idle_sockets: sockets,
                 idle_messages,
-                traffic_per_move: change,
+                traffic_per_slot_move: change,
                 traffic_per_crash: crash,
                 heap_bytes: memory,
             } = costs;

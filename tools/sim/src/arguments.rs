@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::ops::Range;
 
 use clap::{Parser, ValueEnum};
-use sunstar_simulation::{LastingFault, RunOptions};
+use sunstar_simulation::{LastingFaultKind, RunOptions};
 
 /// Runs simulated clusters under faults and checks what they promise.
 ///
@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     /// Instead of a storm one fault lasts, and service is demanded meanwhile: link, memory, disk, laggard, clocks,
     /// sessions, quorum, loss, or any (the seed chooses).
     #[arg(long, value_name = "FAULT", value_parser = siege, conflicts_with = "map_changes")]
-    siege: Option<LastingFault>,
+    siege: Option<LastingFaultKind>,
     /// Instead of a storm, two clusters on one pool of addresses gain, retire and revive nodes, and disks lose data.
     #[arg(long, conflicts_with_all = ["map_changes", "siege"])]
     lives: bool,
@@ -115,7 +115,7 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 }
 
 /// Reads the name of a lasting fault.
-fn siege(text: &str) -> Result<LastingFault, String> {
+fn siege(text: &str) -> Result<LastingFaultKind, String> {
     serde_json::from_value(text.into()).map_err(|error| error.to_string())
 }
 

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::Parser;
-use sunstar_simulation::{self as sim, Report, RunMonitor, RunOptions, RunUpdate, shrink};
+use sunstar_simulation::{self as sim, Report, RunMonitor, RunOptions, RunProgressUpdate, shrink};
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -106,7 +106,7 @@ fn one(arguments: &Arguments, seed: u64) -> io::Result<ExitCode> {
     let report = if arguments.trace {
         show_log();
         let on_update = &mut |seen| {
-            if let RunUpdate::TraceLine(line) = seen {
+            if let RunProgressUpdate::TraceLine(line) = seen {
                 println!("{line}");
             }
         };

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use sunstar::planted;
-use sunstar_simulation::{LastingFault, Report, RunOptions, has_cross_group_txns};
+use sunstar_simulation::{LastingFaultKind, Report, RunOptions, has_cross_group_txns};
 
 use crate::arguments::{Arguments, Output};
 use crate::crew::Worker;
@@ -176,16 +176,16 @@ const ACROSS_GROUPS: &[&str] = &[
 ];
 
 /// Returns the lasting fault that reveals a planted bug, if random transient faults do not.
-fn siege(name: &str) -> Option<LastingFault> {
+fn siege(name: &str) -> Option<LastingFaultKind> {
     Some(match name {
         "NothingPassedOn" | "LanesStayApart" | "NeverThaws" | "MarkOutlivesKey" => {
-            LastingFault::Link
+            LastingFaultKind::Link
         }
-        "FrozenAwaitsMemory" | "DueKeysPileUp" => LastingFault::Memory,
-        "FreezesForFullDisk" | "FullOwnerHidesSlots" => LastingFault::Disk,
-        "EpochsOneByOne" | "NothingOffered" => LastingFault::Laggard,
+        "FrozenAwaitsMemory" | "DueKeysPileUp" => LastingFaultKind::Memory,
+        "FreezesForFullDisk" | "FullOwnerHidesSlots" => LastingFaultKind::Disk,
+        "EpochsOneByOne" | "NothingOffered" => LastingFaultKind::Laggard,
         "StampsWallClock" | "OutageSetsClock" | "SlotSetsClock" | "ReadsWhatIsDue" => {
-            LastingFault::Clocks
+            LastingFaultKind::Clocks
         }
         _ => return None,
     })

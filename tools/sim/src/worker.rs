@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sunstar::base::Micros;
-use sunstar_simulation::{self as sim, Failure, Report, RunMonitor, RunOptions, RunUpdate};
+use sunstar_simulation::{self as sim, Failure, Report, RunMonitor, RunOptions, RunProgressUpdate};
 
 /// A request to run one seed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -78,7 +78,7 @@ fn run(order: &Order) -> Report {
     PATIENCE.store(PATIENCE_MS + CHANGE_MS * changes, Relaxed);
     BEGUN.store(cpu_ms() + 1, Relaxed);
     let on_update = &mut |seen| {
-        if let RunUpdate::Elapsed(at) = seen {
+        if let RunProgressUpdate::Elapsed(at) = seen {
             AT.store(at.0, Relaxed);
         }
     };

@@ -92,7 +92,7 @@ impl<'a> Hash<'a> {
         read_request("HLEN", self.0)
     }
 
-    /// The next cursor and about `count` entries. A scan begins and ends with cursor 0 (`HSCAN`).
+    /// Returns the next cursor and about `count` hash fields (`HSCAN`). A scan begins and ends with cursor 0.
     pub fn scan(self, cursor: u64, count: u32) -> Request<'a, (u64, Vec<Field>)> {
         scan("HSCAN", self.0, cursor, count).with_decoder(decode_scan_pairs)
     }

@@ -25,4 +25,4 @@ pub use handles::{End, Field, Geo, Hash, HyperLogLog, List, Position, Scored, Se
 pub use request::{Request, RequestError};
 pub use stream_values::{Claimed, Entry, EntryId, GroupInfo, Pending};
 pub use streams::{Consumer, ConsumerGroup, Stream};
-pub(crate) use wait::renewal_delay;
+pub(crate) use wait::parse_wait_renewal_delay;

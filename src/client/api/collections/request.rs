@@ -48,7 +48,7 @@ pub(super) fn write_request<'a, T: Decode>(name: &str, key: &'a [u8]) -> Request
     request_from_words([name], key).arg(key)
 }
 
-/// Builds a write request that starts with `words`. `key` is only used for routing; the caller appends it.
+/// Builds a write command from `words`, routed by `key`. The caller must still add the key as an argument.
 pub(super) fn request_from_words<'a, T: Decode, const N: usize>(
     words: [&str; N],
     key: &'a [u8],
@@ -101,23 +101,24 @@ impl<T> Request<'_, T> {
     pub(crate) fn start(&mut self, step_timeout: Micros) {
         if let Some(timeout) = self.timeout {
             let wait = BlockingWait::new(std::mem::take(&mut self.call), timeout, step_timeout);
-            self.call = self.wait_state.insert(wait).encode_step("START");
+            self.call = self.wait_state.insert(wait).encode_block_subcommand("START");
         }
     }
 
     /// Handles an answer. Returns it if it is final; otherwise prepares the blocking request's next call.
-    pub(crate) fn advance(
+    pub(crate) fn handle_answer(
         &mut self,
         outcome: Result<Answer, ClientError>,
     ) -> Result<Option<Answer>, ClientError> {
         let Some(wait) = &mut self.wait_state else { return outcome.map(Some) };
-        wait.advance(outcome, &mut self.call)
+        wait.handle_answer(outcome, &mut self.call)
     }
 
-    /// Returns whether the server still stores a blocking command's `answer`. If so, prepares the call that frees it.
+    /// If the server keeps a copy of a blocking command's `answer`, turns this request into the `CANCEL` call that
+    /// frees the copy. Returns whether it did.
     pub(crate) fn prepare_reply_release(&mut self, answer: &Answer) -> bool {
         let kept = self.wait_state.take().filter(|_| answer.number == Applied::SERVED);
-        kept.map(|wait| self.call = wait.encode_step("CANCEL")).is_some()
+        kept.map(|wait| self.call = wait.encode_block_subcommand("CANCEL")).is_some()
     }
 
     pub(super) fn arg(mut self, argument: impl AsRef<[u8]>) -> Self {
@@ -139,7 +140,7 @@ impl<T> Request<'_, T> {
     }
 
     /// Appends the `BLOCK` option of a stream read, and makes the request wait up to `timeout`.
-    pub(super) fn block_option(self, timeout: Duration) -> Self {
+    pub(super) fn with_block_timeout(self, timeout: Duration) -> Self {
         let millis = timeout.as_millis().clamp(1, 1_000_000_000_000);
         self.arg("BLOCK").number_arg(millis).with_timeout(timeout)
     }

@@ -63,8 +63,8 @@ impl<'a> Stream<'a> {
         count: u32,
         timeout: Duration,
     ) -> Request<'a, Vec<Entry>> {
-        with_stream_args(request_from_words(["XREAD"], self.0).block_option(timeout), self.0, count)
-            .number_arg(after)
+        let request = request_from_words(["XREAD"], self.0).with_block_timeout(timeout);
+        with_stream_args(request, self.0, count).number_arg(after)
     }
 
     /// The number of entries (`XLEN`).
@@ -135,7 +135,8 @@ impl<'a> Consumer<'a> {
 
     /// Reads up to `count` undelivered entries, or all if 0, waiting up to `timeout` for the first (`XREADGROUP`).
     pub fn read_within(self, count: u32, timeout: Duration) -> Request<'a, Vec<Entry>> {
-        with_stream_args(self.xreadgroup().block_option(timeout), self.group.key, count).arg(">")
+        with_stream_args(self.xreadgroup().with_block_timeout(timeout), self.group.key, count)
+            .arg(">")
     }
 
     /// Redelivers this consumer's pending entries after an ID: up to `count`, or all if 0 (`XREADGROUP`).

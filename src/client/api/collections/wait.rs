@@ -1,4 +1,4 @@
-//! The protocol by which a blocking request waits for an element (`schema/collections.md`). Others need one call.
+//! The requests by which a blocking command, such as `BLPOP`, waits for an element (`schema/collections.md`).
 
 use sunstar_base::Micros;
 use sunstar_base::call::call_of;
@@ -11,36 +11,36 @@ use crate::api::seed::random_u64;
 #[derive(Clone, Debug)]
 pub(super) struct BlockingWait {
     id: String,
-    command: Vec<u8>,
-    /// Whether the server has registered the waiter. It may then pop an element at any time, so a failure's outcome is
-    /// unknown.
+    call: Vec<u8>,
+    /// Whether the server has queued this client. From then on, a failed request may still have popped an element.
     is_registered: bool,
-    /// An upper bound on the time left to block. With no clock here, each pause and request timeout is subtracted.
+    /// An upper bound on the time left to block. Lacking a clock, this type subtracts each pause and request timeout.
     timeout: Micros,
     /// The time after which a step fails if the group has no quorum.
     step_timeout: Micros,
 }
 
 impl BlockingWait {
-    pub(super) fn new(command: Vec<u8>, timeout: Micros, step_timeout: Micros) -> Self {
+    pub(super) fn new(call: Vec<u8>, timeout: Micros, step_timeout: Micros) -> Self {
         let id = format!("{:016x}{:016x}", random_u64(), random_u64());
-        Self { id, command, is_registered: false, timeout, step_timeout }
+        Self { id, call, is_registered: false, timeout, step_timeout }
     }
 
-    pub(super) fn encode_step(&self, step: &str) -> Vec<u8> {
-        [&call_of(["BLOCK", step, &self.id])[..], &self.command].concat()
+    pub(super) fn encode_block_subcommand(&self, step: &str) -> Vec<u8> {
+        [&call_of(["BLOCK", step, &self.id])[..], &self.call].concat()
     }
 
-    /// Handles one answer of a blocking wait. Returns the final answer, or writes the next request into `call`.
-    pub(super) fn advance(
+    /// Handles a reply to a blocking command. Returns it if it is final, or else leaves the next request in `call`.
+    pub(super) fn handle_answer(
         &mut self,
         outcome: Result<Answer, ClientError>,
         call: &mut Vec<u8>,
     ) -> Result<Option<Answer>, ClientError> {
         match outcome {
             Ok(answer) if answer.value.starts_with(b"+WAITING") => {
-                (*call, self.is_registered) = (self.encode_step("RENEW"), true);
-                self.timeout.0 = self.timeout.0.saturating_sub(renewal_delay(&answer.value).0);
+                (*call, self.is_registered) = (self.encode_block_subcommand("RENEW"), true);
+                self.timeout.0 =
+                    self.timeout.0.saturating_sub(parse_wait_renewal_delay(&answer.value).0);
                 Ok(None)
             }
             // The rejected step had no effect, so it is retried.
@@ -67,7 +67,7 @@ impl BlockingWait {
 }
 
 /// Parses the last word of a `+WAITING` reply: the delay after which the client must renew the wait.
-pub(crate) fn renewal_delay(notice: &[u8]) -> Micros {
+pub(crate) fn parse_wait_renewal_delay(notice: &[u8]) -> Micros {
     let pause =
         str::from_utf8(notice).ok().and_then(|it| it.split_whitespace().last()?.parse().ok());
     Micros::from_millis(pause.unwrap_or(0_u16).into())

@@ -19,7 +19,7 @@ pub(crate) struct Attempt {
     pub(super) read_count: usize,
     /// The queued calls, and the slots of their keys.
     pub(super) queued_calls: Vec<Vec<u8>>,
-    pub(super) slots: BTreeSet<Slot>,
+    pub(super) queued_command_slots: BTreeSet<Slot>,
     /// For each key, the position of the last queued call that may change it.
     pub(super) last_write_by_key: BTreeMap<Vec<u8>, usize>,
     /// The first failure not caused by a key's value. It ends the transaction even if the closure ignores it.
@@ -30,7 +30,7 @@ impl Attempt {
     pub(crate) fn queue(&mut self, call: Vec<u8>) {
         match keys_of(&call) {
             Ok((row, keys)) => {
-                self.slots.extend(keys.iter().map(|key| Slot::of_key(key)));
+                self.queued_command_slots.extend(keys.iter().map(|key| Slot::of_key(key)));
                 let changed = keys.into_iter().filter(|_| !row.is_read());
                 self.last_write_by_key
                     .extend(changed.map(|key| (key.to_vec(), self.queued_calls.len())));
@@ -67,7 +67,8 @@ impl Attempt {
     }
 }
 
-/// Returns whether any watched key was absent, and so got a marker record. Its version then has a `.position` suffix.
+/// Returns whether any watched key did not exist. The server stores a placeholder for such a key, and reports its
+/// version with a `.position` suffix.
 pub(super) fn watches_absent_key(versions: &KeyVersions) -> bool {
     versions.values().any(|version| version.contains(&b'.'))
 }
@@ -119,8 +120,8 @@ macro_rules! writes {
             self.call(&[b"INCRBY", key, delta.to_string().as_bytes()]);
         }
 
-        /// Queues a Redis command on keys of any slots. `arguments` starts with its name in upper case. Any other command
-        /// ends the transaction with [`TransactionError::Unsupported`].
+        /// Queues a Redis command, whose keys may be in any slots. `arguments` starts with its name in upper case. An
+        /// unknown or keyless command ends the transaction with [`TransactionError::Unsupported`].
         pub fn call(&mut self, arguments: &[&[u8]]) {
             self.attempt.queue(call_of(arguments));
         }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sunstar_base::call::{call_of, exec_head, push_argument};
 use sunstar_base::signal::Signal;
 use sunstar_base::{Micros, Slot, Time, WallTime};
-use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
+use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start, Told};
 
 use super::attempt::{Attempt, key_version_pairs, watches_absent_key};
 use super::exchange::{Call, Exchange, RequestRound, error_from_reply, reply_of};
@@ -31,8 +31,8 @@ pub(crate) type TxnResult = Result<Vec<Reply>, TransactionError>;
 #[derive(Debug)]
 pub(crate) struct Commit {
     phase: CommitPhase,
-    outbox: ClientHost,
-    /// The `UNWATCH` call for each slot that is known to still watch absent keys for this attempt.
+    coordinator_host: CoordinatorHost,
+    /// Watching an absent key leaves a record in its slot. These `UNWATCH` calls, by slot, release the remaining ones.
     unwatch_calls: BTreeMap<Slot, Call>,
     result: TxnResult,
 }
@@ -50,12 +50,12 @@ enum CommitPhase {
 struct TwoPhaseCommit {
     coordinator: Coordinator<Vec<u8>, TransactionError>,
     /// The slots whose availability probes are still in flight.
-    pending_probes: BTreeSet<Slot>,
+    slots_being_probed: BTreeSet<Slot>,
     has_result: bool,
 }
 
 #[derive(Debug)]
-struct ClientHost {
+struct CoordinatorHost {
     next_round: RequestRound,
     now: Time,
     lock_timeout: Micros,
@@ -74,16 +74,18 @@ impl Commit {
     ) -> Self {
         let unwatch_calls = attempt.unwatch_calls().map(|call| (call.slot, call)).collect();
         let random = fastrand::Rng::with_seed(random_u64());
-        let mut outbox =
-            ClientHost { next_round: RequestRound::default(), now, lock_timeout, random };
+        let mut host =
+            CoordinatorHost { next_round: RequestRound::default(), now, lock_timeout, random };
         let result = attempt.failure.take().map_or(Ok(Vec::new()), Err);
         let phase = match (&result, writes && !attempt.queued_calls.is_empty()) {
-            (Ok(_), true) => start_exec(attempt, wall, &mut outbox),
+            (Ok(_), true) => start_exec(attempt, wall, &mut host),
             // A single read is atomic by itself and needs no validation.
-            (Ok(_), false) if attempt.read_count > 1 => start_validation(attempt, &mut outbox),
+            (Ok(_), false) if attempt.read_count > 1 => {
+                start_read_set_validation(attempt, &mut host)
+            }
             _ => CommitPhase::Unwatching,
         };
-        Self { phase, outbox, unwatch_calls, result }
+        Self { phase, coordinator_host: host, unwatch_calls, result }
     }
 
     pub(crate) fn finish(self) -> TxnResult {
@@ -115,7 +117,7 @@ impl Commit {
 
 impl Exchange for Commit {
     fn round(&mut self) -> Option<RequestRound> {
-        let mut round = std::mem::take(&mut self.outbox.next_round);
+        let mut round = std::mem::take(&mut self.coordinator_host.next_round);
         if round.calls.is_empty() {
             self.phase = CommitPhase::Unwatching;
             round = RequestRound::from_calls(std::mem::take(&mut self.unwatch_calls).into_values());
@@ -124,7 +126,7 @@ impl Exchange for Commit {
     }
 
     fn take(&mut self, slot: Slot, outcome: Result<Answer, ClientError>, now: Time) {
-        self.outbox.now = now;
+        self.coordinator_host.now = now;
         match &mut self.phase {
             CommitPhase::ValidatingReads(unchanged) => {
                 if !matches!(outcome, Err(ClientError::Rejected(_))) {
@@ -139,21 +141,20 @@ impl Exchange for Commit {
             CommitPhase::SingleSlot => {
                 self.on_exec_reply(outcome.map(|it| it.value).map_err(Into::into));
             }
-            CommitPhase::TwoPhase(phases) if phases.pending_probes.contains(&slot) => {
-                phases.pending_probes.remove(&slot);
-                // Aborting on an unreachable group is safe: the coordinator's first step is answered, its second not
-                // yet sent.
-                if let Some(error) =
-                    outcome.err().filter(|it| is_group_unavailable(it) && !phases.has_result)
-                {
-                    (self.phase, self.outbox.next_round) =
+            CommitPhase::TwoPhase(phases) if phases.slots_being_probed.contains(&slot) => {
+                phases.slots_being_probed.remove(&slot);
+                // If the probed group is unreachable, give up. That is safe because no two-phase commit request is in
+                // flight: the first has been answered, and the second is not sent yet.
+                let gives_up = |it: &ClientError| is_group_unavailable(it) && !phases.has_result;
+                if let Some(error) = outcome.err().filter(gives_up) {
+                    (self.phase, self.coordinator_host.next_round) =
                         (CommitPhase::Unwatching, RequestRound::default());
                     self.result = Err(error.into());
                 }
             }
             CommitPhase::TwoPhase(phases) => {
-                let outcome = step_outcome(outcome);
-                if let Some(result) = phases.coordinator.take(slot, outcome, &mut self.outbox) {
+                let host = &mut self.coordinator_host;
+                if let Some(result) = phases.coordinator.take(slot, step_outcome(outcome), host) {
                     phases.has_result = true;
                     self.on_exec_reply(result.map_err(error_from_failure));
                 }
@@ -164,33 +165,33 @@ impl Exchange for Commit {
     }
 }
 
-fn start_exec(mut attempt: Attempt, wall: WallTime, outbox: &mut ClientHost) -> CommitPhase {
+fn start_exec(mut attempt: Attempt, wall: WallTime, host: &mut CoordinatorHost) -> CommitPhase {
     let mut call = exec_head(attempt.watched.values().flat_map(key_version_pairs));
     for queued in &attempt.queued_calls {
         push_argument(&mut call, queued);
     }
-    attempt.slots.extend(attempt.watched.keys());
-    let slots: Vec<_> = attempt.slots.into_iter().collect();
+    attempt.queued_command_slots.extend(attempt.watched.keys());
+    let slots: Vec<_> = attempt.queued_command_slots.into_iter().collect();
     if let [slot] = slots[..] {
-        outbox.send(Micros(0), slot, call);
+        host.send(Micros(0), slot, call);
         return CommitPhase::SingleSlot;
     }
     let start = Start { since: wall, method: Method::Tried, is_woken: false, is_shared: false };
-    let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), start, outbox);
-    // Check that other slots' groups are up only with three or more slots. With two, no lock is held while waiting for
-    // the second slot.
+    let coordinator = Coordinator::begin((Vec::new(), call), (&slots, None), start, host);
+    // With three or more slots, check that their groups are up, since one slot would stay locked while another is
+    // awaited. With two slots, no lock is held while waiting for the second.
     let others = if slots.len() > 2 { &slots[1..] } else { &[] };
-    let mut pending_probes = BTreeSet::new();
+    let mut slots_being_probed = BTreeSet::new();
     for key in attempt.last_write_by_key.keys() {
         let slot = Slot::of_key(key);
         let is_unheard =
             others.binary_search(&slot).is_ok() && !attempt.watched.contains_key(&slot);
-        if is_unheard && pending_probes.insert(slot) {
+        if is_unheard && slots_being_probed.insert(slot) {
             let bytes = call_of([&b"VERSION"[..], key]);
-            outbox.next_round.calls.push(Call { slot, bytes, read_only: true });
+            host.next_round.calls.push(Call { slot, bytes, read_only: true });
         }
     }
-    let commit = TwoPhaseCommit { coordinator, pending_probes, has_result: false };
+    let commit = TwoPhaseCommit { coordinator, slots_being_probed, has_result: false };
     CommitPhase::TwoPhase(Box::new(commit))
 }
 
@@ -199,10 +200,10 @@ const fn is_group_unavailable(error: &ClientError) -> bool {
     matches!(error, ClientError::Rejected(Unreachable | NoLeader | TimedOut))
 }
 
-fn start_validation(attempt: Attempt, outbox: &mut ClientHost) -> CommitPhase {
+fn start_read_set_validation(attempt: Attempt, host: &mut CoordinatorHost) -> CommitPhase {
     let mut unchanged = BTreeMap::new();
     for (slot, versions) in attempt.watched {
-        // Prefer `VERSION`, which needs no log entry. But it cannot check a watched key that was absent.
+        // Check the watched keys with `VERSION`, a plain read. If one was absent, only a logged `EXEC` can check it.
         let read_only = !watches_absent_key(&versions);
         let (bytes, reply) = if read_only {
             let keys = versions.keys().map(Vec::as_slice);
@@ -211,15 +212,13 @@ fn start_validation(attempt: Attempt, outbox: &mut ClientHost) -> CommitPhase {
         } else {
             (exec_head(key_version_pairs(&versions)), Vec::new())
         };
-        outbox.next_round.calls.push(Call { slot, bytes, read_only });
+        host.next_round.calls.push(Call { slot, bytes, read_only });
         unchanged.insert(slot, Reply::Array(reply));
     }
     CommitPhase::ValidatingReads(unchanged)
 }
 
-fn step_outcome(
-    outcome: Result<Answer, ClientError>,
-) -> Result<Vec<u8>, Failure<TransactionError>> {
+fn step_outcome(outcome: Result<Answer, ClientError>) -> Told<Vec<u8>, TransactionError> {
     match outcome {
         Ok(answer) => match &answer.value[..] {
             // A chunked command's permissions are checked by the group, so the denial arrives as a reply.
@@ -254,7 +253,7 @@ fn error_from_failure(failure: Failure<TransactionError>) -> TransactionError {
     }
 }
 
-impl Host<Vec<u8>> for ClientHost {
+impl Host<Vec<u8>> for CoordinatorHost {
     fn now(&self) -> Time {
         self.now
     }
@@ -267,7 +266,7 @@ impl Host<Vec<u8>> for ClientHost {
         self.random.u64(..)
     }
 
-    /// Picks the first slot (initially the lowest) as primary, so that transactions on the same keys share one.
+    /// Picks the first slot (initially the lowest) to decide the commit, so transactions on the same keys agree.
     fn choose_home(&self, slots: &[Slot]) -> Slot {
         slots[0]
     }

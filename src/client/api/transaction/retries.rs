@@ -8,9 +8,9 @@ use super::commit::TxnResult;
 use super::result::{Committed, TransactionError};
 use crate::api::seed::random_u64;
 
-/// The maximum back-off after the first attempt. It doubles up to `BACKOFF_SHIFT_MAX` times.
+/// The maximum back-off after the first attempt. It doubles up to `BACKOFF_DOUBLINGS_MAX` times.
 const INITIAL_BACKOFF: Micros = Micros::from_millis(2);
-const BACKOFF_SHIFT_MAX: u32 = 7;
+const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 
 /// The timeout for waiting on a locked slot, and for waiting on a group to adopt the cluster version.
 const LOCK_WAIT_TIMEOUT: Micros = Micros::from_secs(4);
@@ -41,7 +41,7 @@ impl RetryState {
         now: Time,
     ) -> ControlFlow<Result<Committed<T>, E>, Micros> {
         let pause =
-            Micros(random_u64() % (INITIAL_BACKOFF.0 << self.attempts.min(BACKOFF_SHIFT_MAX)));
+            Micros(random_u64() % (INITIAL_BACKOFF.0 << self.attempts.min(BACKOFF_DOUBLINGS_MAX)));
         self.attempts = self.attempts.saturating_add(1);
         let (attempts, next) = (self.attempts, (now + pause).since(self.started_at));
         ControlFlow::Break(match commit_result {

@@ -95,7 +95,7 @@ fn an_unknown_outcome_is_not_retried() {
     assert_eq!(finish(UNKNOWN_OUTCOME.into()), ControlFlow::Break(Err(UNKNOWN_OUTCOME.into())));
 }
 
-/// Scripts are rejected: running one at a transaction's primary slot is supported only for cluster version 4.
+/// The client's transactions reject scripts, because groups run scripts inside them only for cluster version 4.
 #[test]
 fn no_script_gets_into_a_transaction() {
     for line in [

@@ -17,7 +17,7 @@ pub(crate) struct WatchedRead<'a> {
     attempt: &'a mut Attempt,
     slot: Slot,
     call: Vec<u8>,
-    /// The keys whose versions are still needed, and whether `VERSION` has found them absent.
+    /// The keys whose versions must still be fetched. `keys_are_absent` is set once `VERSION` finds them missing.
     unversioned_keys: Vec<Vec<u8>>,
     keys_are_absent: bool,
     outcome: Option<Result<Answer, TransactionError>>,
@@ -100,8 +100,6 @@ fn plan_read(attempt: &Attempt, call: &[u8]) -> Result<(Slot, Vec<Vec<u8>>), Tra
     // Watch each key only once, because the server counts the watches on an absent key and only one is released.
     keys.sort_unstable();
     keys.dedup();
-    keys.retain(|&key| {
-        attempt.watched.get(&slot).is_none_or(|versions| !versions.contains_key(key))
-    });
+    keys.retain(|&key| attempt.watched.get(&slot).is_none_or(|it| !it.contains_key(key)));
     Ok((slot, keys.into_iter().map(<[u8]>::to_vec).collect()))
 }

@@ -20,9 +20,9 @@ impl Channel {
     /// other commands. Returns false, and does nothing, if there is no command to retry.
     pub(super) fn retain_blocking_calls(&mut self, at: usize, shared: &mut SharedState) -> bool {
         let batch = &self.in_flight[at];
-        let is_in_doubt = batch.may_have_executed || batch.state != BatchState::Waiting;
+        let is_in_doubt = batch.may_have_executed || batch.state != BatchState::WaitingToSend;
         let Some((session, first)) = batch.session_sequence else { return false };
-        if !is_in_doubt || batch.atomic || !self.is_in_map {
+        if !is_in_doubt || batch.atomic || !self.is_group_in_map {
             return false;
         }
         let mut commands = Vec::new();
@@ -59,7 +59,7 @@ impl Channel {
                 frame,
                 callers: staged.callers,
                 deadline,
-                state: BatchState::Waiting,
+                state: BatchState::WaitingToSend,
                 may_have_executed: true,
                 ..batch
             };

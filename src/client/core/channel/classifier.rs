@@ -1,7 +1,7 @@
 //! Classifies a command's answer as a final outcome or as a reason to resubmit.
 //!
 //! A resubmitted command gets a new sequence number and is not deduplicated. Resubmitting therefore requires a
-//! [`NoEffectProof`], which only this file can create.
+//! [`NotExecutedProof`], which only this file can create.
 
 use sunstar_base::GroupId;
 use sunstar_txn::FOREIGN_KEY_ANSWER;
@@ -20,22 +20,23 @@ pub(super) enum AnswerVerdict {
     Blocked,
     Rejected(Rejection),
     Unknown(Doubt),
-    Resubmit(NoEffectProof),
+    Resubmit(NotExecutedProof),
 }
 
 /// Proof that a command had no effect, and never will under its sequence number. For a write this holds even after lost
 /// replies, because the session returns the same answer to any delayed duplicate.
-pub(super) struct NoEffectProof {
+pub(super) struct NotExecutedProof {
     /// The group to ask instead, if the slot is not served where it was sent.
     redirect_to: Option<GroupId>,
 }
 
 pub(super) struct AnswerClassifier<'a> {
     batch: &'a Batch,
-    /// Whether the previous read has no result yet. If so, reads ordered after it are resent, so that they see no older
-    /// state.
+    /// Whether the batch's previous read has no result yet. Reads that must follow it are then resent too, because
+    /// their results could otherwise be older than the one it finally gets.
     previous_read_pending: bool,
-    /// The ID of the ordered command sequence in which a read hit a lock. Its later reads are resent to keep the order.
+    /// If a read found its key locked: the ID of the sequence of commands that it must stay in order with. The later
+    /// reads of that sequence are resent, so that they do not overtake it.
     lock_blocked_stream: Option<u64>,
 }
 
@@ -49,10 +50,10 @@ impl<'a> AnswerClassifier<'a> {
         let is_behind_lock = self.lock_blocked_stream == Some(caller.order_stream)
             && row.status != Status::WrongSlot;
         if self.previous_read_pending && caller.follows_previous || is_behind_lock {
-            return AnswerVerdict::Resubmit(NoEffectProof { redirect_to: None });
+            return AnswerVerdict::Resubmit(NotExecutedProof { redirect_to: None });
         }
         self.previous_read_pending = (row.status == Status::WrongSlot
-            || caller.is_redis_command && value == FOREIGN_KEY_ANSWER)
+            || caller.is_call && value == FOREIGN_KEY_ANSWER)
             && self.batch.session_sequence.is_none();
         if self.previous_read_pending && row.status == Status::WrongSlot && !value.is_empty() {
             self.lock_blocked_stream = Some(caller.order_stream);
@@ -69,12 +70,12 @@ impl AnswerVerdict {
             Status::Waiting => Self::Blocked,
             Status::WrongSlot => {
                 let target = GroupId(u32::try_from(row.number).unwrap_or_default());
-                Self::Resubmit(NoEffectProof { redirect_to: Some(target) })
+                Self::Resubmit(NotExecutedProof { redirect_to: Some(target) })
             }
-            // The client never exceeds the session window, so `WindowExceeded` means that the group deferred the command.
-            Status::WindowExceeded => Self::Resubmit(NoEffectProof { redirect_to: None }),
+            // This client never has too many commands in flight, so `WindowExceeded` can only mean "deferred, retry".
+            Status::WindowExceeded => Self::Resubmit(NotExecutedProof { redirect_to: None }),
             Status::ReplyFull if is_read || is_planted(PlantedBug::ExecutedSentAgain) => {
-                Self::Resubmit(NoEffectProof { redirect_to: None })
+                Self::Resubmit(NotExecutedProof { redirect_to: None })
             }
             Status::ReplyFull | Status::Forgotten => Self::Unknown(Doubt::Forgotten),
             status => status_to_result(status).map_or_else(Self::Rejected, Self::Applied),
@@ -86,19 +87,19 @@ impl AnswerVerdict {
     }
 }
 
-impl NoEffectProof {
-    /// Queues the command for rerouting. `source` is the index of its channel, and `value` is the answer's payload.
-    pub(super) fn resubmit(
+impl NotExecutedProof {
+    /// Queues `command` to be sent again. `source` indexes the group channel that it used, and `value` is the reply.
+    pub(super) fn reroute_command(
         self,
         command: UnroutedCommand,
-        source: usize,
+        source_channel: usize,
         value: &[u8],
         shared: &mut SharedState,
     ) {
         match self.redirect_to {
             Some(target) => {
                 let blocking_lock = value.to_vec();
-                let misrouted = MisroutedCommand { command, source, target, blocking_lock };
+                let misrouted = MisroutedCommand { command, source_channel, target, blocking_lock };
                 shared.redirected_commands.push(misrouted);
             }
             None => shared.unrouted_commands.push(command),

@@ -18,19 +18,20 @@ use super::members::Lanes;
 use crate::core::shared::SharedState;
 
 /// Round-trip time differences up to this value are ignored as noise.
-const RTT_NOISE: Micros = Micros(250);
+const NEGLIGIBLE_RTT_DIFFERENCE: Micros = Micros(250);
 
-/// A leader counts as nearby if its extra round-trip time is at most the group's latency divided by this.
-const RTT_TOLERANCE_DIVISOR: u64 = 4;
+/// A leader counts as nearby if reaching it adds at most 1/N of the group's command latency; this is N.
+const NEARBY_LEADER_RTT_DIVISOR: u64 = 4;
 
 /// The target number of frames in flight per leader, so that network transfer overlaps with execution.
-const FRAMES_PER_LEADER: usize = 2;
+const IN_FLIGHT_FRAMES_PER_LEADER: usize = 2;
 
 /// The minimum frame size when writes are split among leaders, because each frame has a fixed cost.
 const SPLIT_FRAME_BYTES_MIN: usize = 16 << 10;
 
 impl Channel {
-    /// Connects to all lane leaders and periodically requests the shard map, unless the gateway's own node leads a lane.
+    /// Connects to every leader of a multi-leader group, and periodically requests the shard map to find new leaders.
+    /// Not needed if this client runs on a node that is one of the leaders.
     pub(super) fn connect_leaders(&mut self, shared: &mut SharedState) {
         if self.local_node_leads_lane(shared) {
             return self.lanes.release_links(shared);
@@ -41,16 +42,16 @@ impl Channel {
         }
         if shared.now >= shared.leader_refresh_at {
             *map_request_count += 1;
-            let mut links =
-                leaders[*map_request_count % leaders.len()].link.into_iter().chain(self.link);
+            let next_leader = &leaders[*map_request_count % leaders.len()];
+            let mut links = next_leader.link.into_iter().chain(self.link);
             if let Some(link) = links.find(|&link| shared.is_ready(link)) {
-                shared.ask_for_leaders(link);
+                shared.request_map(link);
             }
         }
     }
 
-    /// Updates the lane leaders from a new shard map. `is_fetching`: the target node may hold a reply that is being
-    /// downloaded.
+    /// Updates a multi-leader group's leaders from a new shard map. With `is_fetching`, a large reply may be
+    /// downloading from the current node, so the channel stays with that node if it still leads.
     pub(crate) fn update_lane_leaders(
         &mut self,
         first: NodeId,
@@ -68,10 +69,10 @@ impl Channel {
     }
 
     pub(crate) const fn has_lanes(&self) -> bool {
-        self.lanes.is_multi_lane()
+        self.lanes.has_lanes()
     }
 
-    /// Returns whether the client is a gateway whose own node is one of the group's several leaders.
+    /// Whether the group has several leaders, and this client runs inside one of them, as that node's Redis gateway.
     pub(super) fn local_node_leads_lane(&self, shared: &SharedState) -> bool {
         self.has_lanes()
             && shared.session_owner.is_some_and(|owner| self.leader_hint == Some(owner.node))
@@ -82,8 +83,9 @@ impl Channel {
         if !self.has_lanes() || self.local_node_leads_lane(shared) {
             return;
         }
-        let near = || self.near_leaders(shared).map(|(at, _)| (at, self.lanes.leaders[at].node));
-        let preferred = shared.load_balancing_id() % self.lanes.leaders.len() as u64;
+        let near =
+            || self.low_latency_leaders(shared).map(|(at, _)| (at, self.lanes.leaders[at].node));
+        let preferred = shared.load_spreading_seed() % self.lanes.leaders.len() as u64;
         let chosen =
             near().min_by_key(|&(at, node)| (at as u64 != preferred, node != self.target_node));
         if let Some((_, leader)) = chosen {
@@ -92,13 +94,17 @@ impl Channel {
     }
 
     /// Returns the index and connection of each connected lane leader with a low round-trip time.
-    fn near_leaders(&self, shared: &SharedState) -> impl Iterator<Item = (usize, ConnectionId)> {
+    fn low_latency_leaders(
+        &self,
+        shared: &SharedState,
+    ) -> impl Iterator<Item = (usize, ConnectionId)> {
         let connected = self.lanes.leaders.iter().enumerate().filter_map(|(at, leader)| {
             let link = leader.link.filter(|&link| shared.is_ready(link))?;
             Some((at, link, shared.round_trip_time(leader.node)?.0))
         });
         let nearest = connected.clone().map(|(.., distance)| distance).min().unwrap_or(0);
-        let limit = nearest + RTT_NOISE.0 + self.latency.0 / RTT_TOLERANCE_DIVISOR;
+        let limit =
+            nearest + NEGLIGIBLE_RTT_DIFFERENCE.0 + self.latency.0 / NEARBY_LEADER_RTT_DIVISOR;
         connected.filter(move |&(.., distance)| distance <= limit).map(|(at, link, _)| (at, link))
     }
 
@@ -112,22 +118,23 @@ impl Channel {
             sent.map(|it| it.frame.bytes().len()).sum()
         };
         let (at, link) = self
-            .near_leaders(shared)
-            .min_by_key(|&(at, link)| (unanswered(link), at < self.lanes.next_leader))?;
-        self.lanes.next_leader = at + 1;
+            .low_latency_leaders(shared)
+            .min_by_key(|&(at, link)| (unanswered(link), at < self.lanes.next_leader_index))?;
+        self.lanes.next_leader_index = at + 1;
         Some(link)
     }
 
-    /// Sizes the next frames so that the outstanding writes occupy all near leaders. Ordered writes are not divided,
-    /// because their frames would wait for each other.
-    pub(super) fn update_split_size(&mut self, shared: &SharedState) {
+    /// Picks a request size that spreads the outstanding writes over all nearby leaders of a multi-leader group. Writes
+    /// that must stay in order are not split, because each request would wait for the previous one.
+    pub(super) fn update_split_frame_bytes(&mut self, shared: &SharedState) {
         let sealed = self.in_flight.iter().filter(|it| it.session_sequence.is_some());
         let staged = self.staged_writes.iter().take(shared.options.frames_in_flight_max);
         let sizes = sealed.map(|it| it.frame.bytes().len());
         let bytes: usize = sizes.chain(staged.map(|it| it.builder.data_len())).sum();
-        let leaders = self.near_leaders(shared).count();
-        let frames = (leaders * FRAMES_PER_LEADER).min(shared.options.frames_in_flight_max);
-        self.lanes.split_frame_bytes = (leaders > 1 && frames > 1 && !shared.options.in_order)
-            .then(|| (bytes / frames).max(SPLIT_FRAME_BYTES_MIN));
+        let leaders = self.low_latency_leaders(shared).count();
+        let frames =
+            (leaders * IN_FLIGHT_FRAMES_PER_LEADER).min(shared.options.frames_in_flight_max);
+        let splits = leaders > 1 && frames > 1 && !shared.options.in_order;
+        self.lanes.split_frame_bytes = splits.then(|| (bytes / frames).max(SPLIT_FRAME_BYTES_MIN));
     }
 }

@@ -13,7 +13,7 @@ use sunstar_base::{ConnectionId, Micros, Time};
 use sunstar_wire::client::{Outcome as Fate, ReplyHead, RequestBuilder};
 
 use super::members::LeaderProbe;
-use super::{Channel, Session};
+use super::{Channel, SessionState};
 use crate::core::batch::BatchState;
 use crate::core::shared::SharedState;
 
@@ -26,7 +26,7 @@ const PROBE_PAUSE_MIN: Micros = Micros::from_millis(10);
 /// The longest pause between two probes, and the delay before reconnecting to a lost member.
 const PROBE_PAUSE_MAX: Micros = Micros::from_millis(500);
 
-/// The pause between leader probes grows by the time without a reply divided by this, so a dead group gets few.
+/// The pause between leader probes grows by 1/N of the time without a reply, so a dead group is rarely probed.
 const PROBE_PAUSE_DIVISOR: u64 = 64;
 
 /// The approximate number of recent replies that the moving average of a group's latency covers.
@@ -36,12 +36,12 @@ impl Channel {
     /// Returns the connection and send time of each request in flight.
     pub(super) fn sent_requests(&self) -> impl Iterator<Item = (ConnectionId, Time)> {
         let opening = match self.session {
-            Session::Opening { connection, sent_at, .. } => Some((connection, sent_at)),
+            SessionState::Opening { link: connection, sent_at, .. } => Some((connection, sent_at)),
             _ => None,
         };
         opening.into_iter().chain(self.in_flight.iter().filter_map(|batch| match batch.state {
             BatchState::Sent { connection, sent_at } => Some((connection, sent_at)),
-            BatchState::Waiting => None,
+            BatchState::WaitingToSend => None,
         }))
     }
 
@@ -58,16 +58,17 @@ impl Channel {
     }
 
     /// Returns when the channel started waiting for a reply or searching for a leader.
-    fn waiting_since(&self) -> Option<Time> {
-        self.sent_requests().map(|(_, at)| at).chain(self.leader_search_start).min()
+    fn oldest_wait_started_at(&self) -> Option<Time> {
+        self.sent_requests().map(|(_, at)| at).chain(self.leader_search_started_at).min()
     }
 
     pub(super) fn is_stalled(&self, shared: &SharedState) -> bool {
-        self.waiting_since().is_some_and(|since| since + self.stall_timeout() <= shared.now)
+        self.oldest_wait_started_at()
+            .is_some_and(|since| since + self.stall_timeout() <= shared.now)
     }
 
-    /// Returns whether the client is a gateway that can rely on its own node to report the next leader.
-    fn relies_on_local_hint(&self, shared: &SharedState) -> bool {
+    /// Returns whether this client runs inside a node that will tell it of a new leader, so that it need not search.
+    fn learns_leader_from_own_node(&self, shared: &SharedState) -> bool {
         let is_at_target = |(link, _)| self.link == Some(link);
         let is_only_target = |it| it == self.target_node && self.sent_requests().all(is_at_target);
         shared.session_owner.is_some()
@@ -75,13 +76,13 @@ impl Channel {
             && self.leader_hint.is_none_or(is_only_target)
     }
 
-    /// Sends the due leader probes if the channel is stalled, and otherwise stops probing.
+    /// While the channel is stalled, periodically asks the members who leads now. Otherwise stops asking.
     pub(super) fn probe_if_stalled(&mut self, shared: &mut SharedState) {
         if self.is_idle() {
-            self.leader_search_start = None;
+            self.leader_search_started_at = None;
         }
-        let is_needed = !self.is_idle() && !self.relies_on_local_hint(shared);
-        let Some(since) = is_needed.then(|| self.waiting_since()).flatten() else {
+        let is_needed = !self.is_idle() && !self.learns_leader_from_own_node(shared);
+        let Some(since) = is_needed.then(|| self.oldest_wait_started_at()).flatten() else {
             return self.stop_probing(shared);
         };
         if shared.now < since + self.stall_timeout() {
@@ -89,14 +90,14 @@ impl Channel {
             return self.stop_probing(shared);
         }
         for &node in &self.members {
-            if self.probes.iter().all(|it| it.node != node) {
+            if self.leader_probes.iter().all(|it| it.node != node) {
                 let probe = LeaderProbe { node, link: None, request_id: None, due_at: shared.now };
-                self.probes.push(probe);
+                self.leader_probes.push(probe);
             }
         }
-        // Skip a group's sole leader: it answers probes without confirming its leadership, even if deposed.
+        // In a single-leader group, do not probe the known leader: it would answer even if it had been deposed.
         let only_leader = (!self.has_lanes()).then_some(self.target_node);
-        for probe in self.probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
+        for probe in self.leader_probes.iter_mut().filter(|it| Some(it.node) != only_leader) {
             if shared.now < probe.due_at {
                 shared.schedule_wakeup(probe.due_at);
             } else if probe.request_id.is_none() {
@@ -111,7 +112,7 @@ impl Channel {
 
     #[inline]
     pub(super) fn stop_probing(&mut self, shared: &mut SharedState) {
-        while let Some(probe) = self.probes.pop() {
+        while let Some(probe) = self.leader_probes.pop() {
             if let Some(link) = probe.link {
                 shared.release_link(link);
             }
@@ -125,14 +126,13 @@ impl Channel {
         head: &ReplyHead,
         shared: &mut SharedState,
     ) {
-        let Some(at) = self.probes.iter().position(|it| it.request_id == Some(head.request)) else {
-            return;
-        };
-        let waited = shared.now.since(self.waiting_since().unwrap_or(shared.now));
+        let is_answered = |probe: &LeaderProbe| probe.request_id == Some(head.request);
+        let Some(at) = self.leader_probes.iter().position(is_answered) else { return };
+        let waited = shared.now.since(self.oldest_wait_started_at().unwrap_or(shared.now));
         let mut pause =
             Micros(PROBE_PAUSE_MIN.0 + waited.0 / PROBE_PAUSE_DIVISOR).min(PROBE_PAUSE_MAX);
         match head.outcome {
-            Fate::Ok if self.has_lanes() => shared.ask_for_leaders(link),
+            Fate::Ok if self.has_lanes() => shared.request_map(link),
             Fate::Ok if head.leader == self.target_node => {
                 pause = pause.max(self.stall_timeout());
                 self.resume_at = shared.now;
@@ -142,12 +142,13 @@ impl Channel {
             Fate::NotLeader => {}
             _ => pause = PROBE_PAUSE_MAX,
         }
-        (self.probes[at].request_id, self.probes[at].due_at) = (None, shared.now + pause);
+        (self.leader_probes[at].request_id, self.leader_probes[at].due_at) =
+            (None, shared.now + pause);
     }
 
     /// Resets the probe that used a closed connection, and schedules its retry.
-    pub(super) fn reset_probe(&mut self, link: ConnectionId, shared: &mut SharedState) {
-        if let Some(probe) = self.probes.iter_mut().find(|it| it.link == Some(link)) {
+    pub(super) fn reset_leader_probe(&mut self, link: ConnectionId, shared: &mut SharedState) {
+        if let Some(probe) = self.leader_probes.iter_mut().find(|it| it.link == Some(link)) {
             (probe.link, probe.request_id, probe.due_at) =
                 (None, None, shared.now + PROBE_PAUSE_MAX);
             shared.schedule_wakeup(probe.due_at);

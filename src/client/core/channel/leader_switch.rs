@@ -21,7 +21,8 @@ use crate::core::shared::SharedState;
 const LEADER_SWITCH_INTERVAL: Micros = Micros::from_secs(2);
 
 impl Channel {
-    /// Handles the leader hint in a successful reply. If the group has several Raft logs, `leader` leads the first.
+    /// Prepares to switch to the `leader` that a successful reply names. Does nothing in a multi-leader group, where
+    /// the reply names only the leader of the first log.
     #[inline]
     pub(super) fn on_leader_hint(&mut self, leader: NodeId, shared: &mut SharedState) {
         if self.has_lanes() {
@@ -30,13 +31,13 @@ impl Channel {
         if let Some((_, call)) = self.next_target.take_if(|it| it.0 != leader) {
             shared.release_link(call);
         }
-        self.prepare_switch_if_due(leader, shared);
+        self.prepare_leader_switch_if_due(leader, shared);
     }
 
-    /// Handles the leader reported by a gateway's own node. Returns whether the channel needs flushing.
+    /// Handles the local node's report of who leads the group. Returns whether the channel needs flushing.
     ///
-    /// The report may be older than the last redirect, so only a change counts. A lane led by the local node is retried
-    /// periodically, because no other leader would redirect the gateway back to it.
+    /// The report may be older than the last redirect, so it counts only when it changes. But if the local node is one
+    /// of a group's several leaders, it is retried periodically: the other leaders would never redirect back to it.
     pub(crate) fn on_local_leader_hint(
         &mut self,
         leader: Option<NodeId>,
@@ -47,7 +48,7 @@ impl Channel {
         let counts = self.local_node_leads_lane(shared) || has_changed && !self.has_lanes();
         let Some(leader) = leader.filter(|_| counts) else { return has_changed };
         if !has_changed {
-            self.prepare_switch_if_due(leader, shared);
+            self.prepare_leader_switch_if_due(leader, shared);
         } else if !is_up(self.target_node) || self.sent_requests().next().is_none() {
             self.switch_target(leader, shared);
         } else {
@@ -58,12 +59,12 @@ impl Channel {
     }
 
     #[inline]
-    fn prepare_switch_if_due(&mut self, leader: NodeId, shared: &mut SharedState) {
-        let is_due = self.next_target.is_none() && shared.now >= self.next_switch_at;
+    fn prepare_leader_switch_if_due(&mut self, leader: NodeId, shared: &mut SharedState) {
+        let is_due = self.next_target.is_none() && shared.now >= self.next_leader_switch_at;
         if leader != self.target_node && is_due {
             self.prepare_leader_switch(leader, shared);
             if self.next_target.is_some() {
-                self.next_switch_at = shared.now + LEADER_SWITCH_INTERVAL;
+                self.next_leader_switch_at = shared.now + LEADER_SWITCH_INTERVAL;
             }
         }
     }
@@ -97,9 +98,10 @@ impl Channel {
         if let Some(link) = self.link.filter(|_| leader != self.target_node) {
             self.abandon_requests(link);
         }
-        // Releasing does not close the connection to `leader`. It is reused if it reaches the core hosting the group.
+        // An open connection to `leader` survives this call, and is reused if it goes to the group's core.
         self.release_target_links(shared);
-        (self.target_node, self.resume_at, self.leader_search_start) = (leader, shared.now, None);
+        (self.target_node, self.resume_at, self.leader_search_started_at) =
+            (leader, shared.now, None);
         self.abandon_former_leaders(shared);
     }
 

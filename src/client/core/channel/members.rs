@@ -20,7 +20,7 @@ pub(super) struct Lanes {
     /// The leaders of the group's parallel Raft logs (lanes), sorted by ID. Empty if the group has only one log.
     pub(super) leaders: Vec<LaneLeader>,
     /// Where in `leaders` the search for the next frame's leader begins, so that idle leaders take turns.
-    pub(super) next_leader: usize,
+    pub(super) next_leader_index: usize,
     pub(super) map_request_count: usize,
     /// The frame size limit, in bytes, that applies while writes are split among several leaders.
     pub(super) split_frame_bytes: Option<usize>,
@@ -35,7 +35,7 @@ pub(super) struct LaneLeader {
 }
 
 impl Lanes {
-    pub(super) const fn is_multi_lane(&self) -> bool {
+    pub(super) const fn has_lanes(&self) -> bool {
         !self.leaders.is_empty()
     }
 
@@ -48,7 +48,7 @@ impl Lanes {
         self.leaders.iter().any(|it| it.link == Some(link))
     }
 
-    /// Replaces the lane leaders with those of a shard map. Unchanged leaders keep their connections.
+    /// Sets a multi-leader group's leaders from a shard map. Nodes that still lead keep their connections.
     pub(super) fn update(&mut self, first: NodeId, others: &[NodeId], shared: &mut SharedState) {
         let mut before = std::mem::take(&mut self.leaders);
         for node in others.iter().copied().chain((!others.is_empty()).then_some(first)) {

@@ -40,10 +40,10 @@ use crate::api::Rejection;
 #[derive(Debug)]
 pub(super) struct Channel {
     pub(super) group: GroupId,
-    own_index: usize,
+    index_in_channels: usize,
     /// Whether the latest shard map lists the group. If not, no new command is sent, and the channel is removed once
     /// its outstanding frames are resolved.
-    is_in_map: bool,
+    is_group_in_map: bool,
     /// The group's nodes, according to the last shard map that listed the group.
     members: Vec<NodeId>,
     /// The node that frames are sent to: the leader if known, otherwise each member in turn.
@@ -54,17 +54,17 @@ pub(super) struct Channel {
     /// The moving average of the group's response time. Zero before the first reply.
     latency: Micros,
     /// When the channel started connecting or being redirected. Cleared once a node serves the group.
-    leader_search_start: Option<Time>,
+    leader_search_started_at: Option<Time>,
     /// The leader-discovery probe for each member. Empty unless the channel is stalled.
-    probes: Vec<LeaderProbe>,
+    leader_probes: Vec<LeaderProbe>,
     /// The leader that this channel will send to next, and the connection being opened to it.
     next_target: Option<(NodeId, ConnectionId)>,
-    /// The earliest time for the next attempt to switch away from a responsive target.
-    next_switch_at: Time,
+    /// The earliest time to try again to switch to another node while the current one still responds.
+    next_leader_switch_at: Time,
     /// The connection to `target_node`, shared by all channels that use the same server core. Frames sent on a previous
     /// connection may still be answered on that connection.
     link: Option<ConnectionId>,
-    session: Session,
+    session: SessionState,
     /// The sequence number for the next write. Starts at 1 in every session.
     next_sequence: Sequence,
     staged_writes: VecDeque<StagedBatch>,
@@ -82,12 +82,12 @@ pub(super) struct Channel {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Session {
+enum SessionState {
     Closed,
     /// The request to open the session is in flight.
     Opening {
         request_id: u64,
-        connection: ConnectionId,
+        link: ConnectionId,
         sent_at: Time,
     },
     Open(SessionId),
@@ -95,28 +95,28 @@ enum Session {
 
 /// The largest deadline difference within a frame. A frame has one deadline, so this bounds how early a command can
 /// time out.
-const FRAME_DEADLINE_GAP_MAX: Micros = Micros::from_millis(500);
+const DEADLINE_SPREAD_IN_FRAME_MAX: Micros = Micros::from_millis(500);
 
 /// The number of attempts on one node, without a leader hint, before the next member is tried.
 const TRIES_PER_MEMBER: u32 = 4;
 
 impl Channel {
-    pub(super) fn new(group: GroupId, own_index: usize) -> Self {
+    pub(super) fn new(group: GroupId, index_in_channels: usize) -> Self {
         Self {
             group,
-            own_index,
-            is_in_map: true,
+            index_in_channels,
+            is_group_in_map: true,
             members: Vec::new(),
             target_node: NodeId::default(),
             lanes: Lanes::default(),
             leader_hint: None,
             latency: Micros(0),
-            leader_search_start: None,
-            probes: Vec::new(),
+            leader_search_started_at: None,
+            leader_probes: Vec::new(),
             next_target: None,
-            next_switch_at: Time(0),
+            next_leader_switch_at: Time(0),
             link: None,
-            session: Session::Closed,
+            session: SessionState::Closed,
             next_sequence: Sequence(1),
             staged_writes: VecDeque::new(),
             staged_reads: VecDeque::new(),
@@ -129,14 +129,14 @@ impl Channel {
     }
 
     /// Creates a placeholder for a removed group's channel, whose index can be reused.
-    pub(super) fn placeholder(position: usize) -> Self {
+    pub(super) fn for_removed_group(position: usize) -> Self {
         Self::new(GroupId::default(), position)
     }
 
     /// Applies a new shard map: the group's members, its leader if known, and the leaders of its other lanes.
     pub(super) fn apply_map(&mut self, view: &GroupView, shared: &mut SharedState) {
         let GroupView { ref members, leader, .. } = *view;
-        self.is_in_map = true;
+        self.is_group_in_map = true;
         members.clone_into(&mut self.members);
         self.lanes.update(leader, &view.other_leaders, shared);
         if self.link.is_some() {
@@ -166,21 +166,22 @@ impl Channel {
         let split_bytes = self.lanes.split_frame_bytes;
         let begins = queue.back().is_none_or(|staged| {
             atomic
-                || staged.is_full_for(commands[0].size(), &shared.options)
+                || staged.lacks_space_for(commands[0].size(), &shared.options)
                 || split_bytes.is_some_and(|it| !read && staged.builder.data_len() >= it)
-                || staged.deadline.0.abs_diff(caller.deadline.0) > FRAME_DEADLINE_GAP_MAX.0
+                || staged.deadline.0.abs_diff(caller.deadline.0) > DEADLINE_SPREAD_IN_FRAME_MAX.0
         });
         if begins {
             let staged = shared.new_staged_batch();
             let must_wait = shared.options.in_order && !read && !queue.is_empty();
-            queue.push_back(StagedBatch { deadline: caller.deadline, atomic, must_wait, ..staged });
-            shared.schedule_wakeup(caller.deadline);
+            let deadline = caller.deadline;
+            queue.push_back(StagedBatch { deadline, atomic, must_wait, ..staged });
+            shared.schedule_wakeup(deadline);
         }
         let staged = queue.back_mut().expect("pushed above if there was none");
         if atomic {
             staged.builder.make_atomic();
         }
-        for (fields, caller) in commands.iter().zip(caller.batch_callers()) {
+        for (fields, caller) in commands.iter().zip(caller.with_consecutive_tickets()) {
             if read {
                 staged.push(Sequence(0), fields, caller);
             } else {
@@ -190,9 +191,9 @@ impl Channel {
         }
     }
 
-    /// Adds a command directly after the previously submitted one, if that is last in an unsent frame that is not full.
+    /// Adds a command to the unsent frame that ends with the previous command. Fails if there is none or it is full.
     #[inline]
-    pub(super) fn try_enqueue_chained(
+    pub(super) fn try_stage_chained(
         &mut self,
         command: &WireFields<'_>,
         caller: Caller,
@@ -202,7 +203,7 @@ impl Channel {
             if command.is_read() { &mut self.staged_reads } else { &mut self.staged_writes };
         let Some(staged) = queue.back_mut() else { return false };
         if staged.callers.last().is_none_or(|last| last.submit_order + 1 != caller.submit_order)
-            || staged.is_full_for(command.size(), &shared.options)
+            || staged.lacks_space_for(command.size(), &shared.options)
         {
             return false;
         }
@@ -232,8 +233,8 @@ impl Channel {
             shared.schedule_wakeup(self.resume_at);
             return;
         }
-        let Some(link) = self.ready_link(shared) else {
-            self.leader_search_start.get_or_insert(shared.now);
+        let Some(link) = self.ready_link_or_connect(shared) else {
+            self.leader_search_started_at.get_or_insert(shared.now);
             return;
         };
         self.open_session(link, shared);
@@ -241,7 +242,7 @@ impl Channel {
         self.seal_writes(link, shared);
         self.seal_reads(link, shared);
         if self.has_lanes() {
-            self.update_split_size(shared);
+            self.update_split_frame_bytes(shared);
         }
     }
 
@@ -253,11 +254,11 @@ impl Channel {
     fn has_unsent_frames(&self) -> bool {
         !self.staged_writes.is_empty()
             || !self.staged_reads.is_empty()
-            || self.in_flight.iter().any(|batch| batch.state == BatchState::Waiting)
+            || self.in_flight.iter().any(|batch| batch.state == BatchState::WaitingToSend)
     }
 
     /// Returns the connection to the target if it is ready. Starts connecting if there is none.
-    fn ready_link(&mut self, shared: &mut SharedState) -> Option<ConnectionId> {
+    fn ready_link_or_connect(&mut self, shared: &mut SharedState) -> Option<ConnectionId> {
         if let Some(link) = self.link {
             return shared.is_ready(link).then_some(link);
         }
@@ -283,9 +284,12 @@ impl Channel {
         self.stop_probing(shared);
     }
 
-    /// Releases a connection that a new per-node connection limit forbids. A busy channel keeps it, to preserve order.
+    /// Gives up this group's own connection if a new limit on connections per node makes it share another group's. Does
+    /// nothing while commands are outstanding, because switching connections could reorder them.
     pub(super) fn release_surplus_link(&mut self, shared: &mut SharedState) {
-        if self.is_idle() && shared.ingress_group(self.target_node, self.group) != self.group {
+        if self.is_idle()
+            && shared.group_of_receiving_core(self.target_node, self.group) != self.group
+        {
             self.release_all_links(shared);
         }
     }
@@ -300,11 +304,11 @@ impl Channel {
         if self.lanes.uses_link(link) {
             self.choose_target(shared);
         }
-        waited || self.next_target.is_some() || !self.probes.is_empty()
+        waited || self.next_target.is_some() || !self.leader_probes.is_empty()
     }
 
     fn open_session(&mut self, link: ConnectionId, shared: &mut SharedState) {
-        if self.session != Session::Closed || self.staged_writes.is_empty() {
+        if self.session != SessionState::Closed || self.staged_writes.is_empty() {
             return;
         }
         let request_id = shared.next_request_id();
@@ -313,21 +317,21 @@ impl Channel {
             Some(owner) => encode_open_owned_session(request_id, self.group, owner, output),
             None => encode_open_session(request_id, self.group, output),
         }
-        self.session = Session::Opening { request_id, connection: link, sent_at: shared.now };
+        self.session = SessionState::Opening { request_id, link, sent_at: shared.now };
         shared.schedule_wakeup(shared.now + shared.options.request_timeout);
     }
 
     fn resend_frames(&mut self, link: ConnectionId, shared: &mut SharedState) {
         for batch in &mut self.in_flight {
-            if batch.state == BatchState::Waiting {
+            if batch.state == BatchState::WaitingToSend {
                 shared.counters.frames_repeated += 1;
-                send_batch(batch, self.own_index, link, shared);
+                send_batch(batch, self.index_in_channels, link, shared);
             }
         }
     }
 
     fn seal_writes(&mut self, link: ConnectionId, shared: &mut SharedState) {
-        let Session::Open(session) = self.session else { return };
+        let SessionState::Open(session) = self.session else { return };
         while self.frames_in_flight(true) < shared.options.frames_in_flight_max {
             let min_pending = self.min_pending_sequence(session);
             let none_in_flight = self.frames_in_flight(true) == 0;
@@ -372,12 +376,12 @@ impl Channel {
             frame,
             callers,
             deadline,
-            state: BatchState::Waiting,
+            state: BatchState::WaitingToSend,
             atomic,
             may_have_executed: false,
             blocks_staged_writes,
         };
-        send_batch(&mut batch, self.own_index, link, shared);
+        send_batch(&mut batch, self.index_in_channels, link, shared);
         self.in_flight.push_back(batch);
     }
 
@@ -400,10 +404,8 @@ impl Channel {
 
     /// Returns the lowest sequence number in `session` that has no outcome yet.
     fn min_pending_sequence(&self, session: SessionId) -> Sequence {
-        let in_flight = self.in_flight.iter().find_map(|batch| match batch.session_sequence {
-            Some((id, first)) if id == session => Some(first),
-            _ => None,
-        });
+        let mut writes = self.in_flight.iter().filter_map(|batch| batch.session_sequence);
+        let in_flight = writes.find(|&(id, _)| id == session).map(|(_, first)| first);
         let in_flight = in_flight.filter(|_| !is_planted(PlantedBug::AwaitedForgotten));
         let staged = || self.staged_writes.front().map(|staged| staged.first_sequence);
         in_flight.or_else(staged).unwrap_or(self.next_sequence)
@@ -424,18 +426,18 @@ impl Channel {
 
     /// Discards the session, and reroutes the unsent writes so that they are renumbered in the next session.
     fn forget_session(&mut self, shared: &mut SharedState) {
-        self.session = Session::Closed;
-        self.reroute_unsent_writes(shared);
+        self.session = SessionState::Closed;
+        self.reroute_staged_writes(shared);
         self.next_sequence = Sequence(1);
     }
 
     /// Queues the unsent writes for rerouting, and frees their sequence numbers for reuse.
-    fn reroute_unsent_writes(&mut self, shared: &mut SharedState) {
+    fn reroute_staged_writes(&mut self, shared: &mut SharedState) {
         if let Some(first) = self.staged_writes.front() {
             self.next_sequence = first.first_sequence;
         }
         for staged in std::mem::take(&mut self.staged_writes) {
-            shared.reroute_staged(staged);
+            shared.reroute_staged_batch(staged);
         }
     }
 }

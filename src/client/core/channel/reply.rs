@@ -8,7 +8,7 @@ use sunstar_wire::client::{Answer, Outcome as Fate, ReplyView, Status};
 
 use super::classifier::{AnswerClassifier, AnswerVerdict};
 use super::transfer_replies::{may_start_transfer, transfer_step_outcome};
-use super::{Channel, Session, TRIES_PER_MEMBER};
+use super::{Channel, SessionState, TRIES_PER_MEMBER};
 use crate::api::{Doubt, Evidence, Outcome, Place, Rejection};
 use crate::core::batch::{Batch, BatchState, decode_commands};
 use crate::core::completions::is_internal_ticket;
@@ -31,7 +31,7 @@ impl Channel {
         shared: &mut SharedState,
     ) -> Result<(), ReplyMismatch> {
         match self.session {
-            Session::Opening { request_id, .. } if request_id == reply.head.request => {
+            SessionState::Opening { request_id, .. } if request_id == reply.head.request => {
                 self.on_session_reply(link, reply, shared);
                 Ok(())
             }
@@ -41,7 +41,8 @@ impl Channel {
 
     /// Ends the search for a leader, unless `status` is a redirect.
     fn end_leader_search(&mut self, status: Fate) {
-        self.leader_search_start.take_if(|_| !matches!(status, Fate::NotLeader | Fate::WrongGroup));
+        self.leader_search_started_at
+            .take_if(|_| !matches!(status, Fate::NotLeader | Fate::WrongGroup));
     }
 
     fn on_session_reply(
@@ -50,11 +51,11 @@ impl Channel {
         reply: &ReplyView<'_>,
         shared: &mut SharedState,
     ) {
-        self.session = Session::Closed;
+        self.session = SessionState::Closed;
         self.end_leader_search(reply.head.outcome);
         match reply.head.outcome {
             Fate::Ok => {
-                self.session = Session::Open(reply.head.session);
+                self.session = SessionState::Open(reply.head.session);
                 self.failure_count = 0;
             }
             status @ (Fate::NotLeader | Fate::WrongGroup) => {
@@ -63,10 +64,10 @@ impl Channel {
             }
             status => {
                 self.last_rejection = status_to_rejection(status);
-                // A disk that is too full to open a session is also too full for the writes that wait for the session.
+                // The session was refused because the disk is full. Its writes would be too, so stop holding them back.
                 if status == Fate::DiskFull && !reply.is_empty() {
                     let before = shared.unrouted_commands.len();
-                    self.reroute_unsent_writes(shared);
+                    self.reroute_staged_writes(shared);
                     self.forward_or_reject(before, reply, shared);
                 } else if status == Fate::DiskFull {
                     self.reject_staged_writes(shared);
@@ -100,8 +101,8 @@ impl Channel {
                 BatchState::Sent { connection, sent_at } if connection == link => {
                     self.record_latency(shared.now.since(sent_at));
                 }
-                // Ignore a late reply to resent ordered reads: the new node may answer adjacent reads from a different
-                // state.
+                // These reads were resent, so ignore the first node's late reply. Mixing the replies of two nodes could
+                // let a later read see older data than an earlier one.
                 _ if is_ordered_read && !is_planted(PlantedBug::AbandonedReadCounts) => {
                     return Ok(());
                 }
@@ -119,7 +120,7 @@ impl Channel {
         }
         match reply.head.outcome {
             status @ (Fate::NotLeader | Fate::WrongGroup) => {
-                batch.state = BatchState::Waiting;
+                batch.state = BatchState::WaitingToSend;
                 batch.may_have_executed &= !is_planted(PlantedBug::RefusalEndsDoubt);
                 shared.map_stale |= status == Fate::WrongGroup;
                 self.redirect(link, reply.head.leader, shared);
@@ -137,7 +138,7 @@ impl Channel {
                     fail_batch(batch, Outcome::Rejected(status_to_rejection(status)), shared);
                 } else {
                     if batch.blocks_staged_writes {
-                        self.reroute_unsent_writes(shared);
+                        self.reroute_staged_writes(shared);
                     }
                     let before = shared.unrouted_commands.len();
                     shared.reroute_batch(batch);
@@ -145,7 +146,7 @@ impl Channel {
                 }
             }
             status => {
-                batch.state = BatchState::Waiting;
+                batch.state = BatchState::WaitingToSend;
                 batch.may_have_executed |= !proves_not_executed(status);
                 self.last_rejection = status_to_rejection(status);
                 self.back_off(shared);
@@ -170,18 +171,19 @@ impl Channel {
             }
         }
         if batch.blocks_staged_writes {
-            self.reroute_unsent_writes(shared);
+            self.reroute_staged_writes(shared);
         }
     }
 
     /// Handles the unrouted commands from index `first` on, which a group rejected for lack of space. A command is
     /// forwarded if `refusal` names another owner for its slot, and fails otherwise.
     fn forward_or_reject(&self, first: usize, refusal: &ReplyView<'_>, shared: &mut SharedState) {
-        let (source, reason) = (self.own_index, status_to_rejection(refusal.head.outcome));
+        let (source_channel, reason) =
+            (self.index_in_channels, status_to_rejection(refusal.head.outcome));
         for command in shared.unrouted_commands.split_off(first) {
             if let Some(target) = refusal.redirect_for(command.slot()) {
                 let misrouted =
-                    MisroutedCommand { command, source, target, blocking_lock: Vec::new() };
+                    MisroutedCommand { command, source_channel, target, blocking_lock: Vec::new() };
                 shared.redirected_commands.push(misrouted);
                 continue;
             }
@@ -198,7 +200,8 @@ impl Channel {
         shared: &mut SharedState,
     ) -> Result<(), ReplyMismatch> {
         let batch = &self.in_flight[at];
-        if reply.len() != batch.callers.len() || batch.atomic && splits_atomic_batch(batch, reply) {
+        let has_wrong_count = reply.len() != batch.callers.len();
+        if has_wrong_count || batch.atomic && resends_part_of_atomic_batch(batch, reply) {
             return Err(ReplyMismatch);
         }
         let batch = self.in_flight.remove(at).expect("found by the caller");
@@ -227,7 +230,7 @@ impl Channel {
             self.requeue_unexecuted(&batch, reply, shared);
             if batch.blocks_staged_writes {
                 // Reroute the staged writes too, so that they still execute after the resubmitted commands.
-                self.reroute_unsent_writes(shared);
+                self.reroute_staged_writes(shared);
             }
         }
         shared.recycle_batch(batch.frame, batch.callers);
@@ -239,7 +242,7 @@ impl Channel {
         let mut unrouted = Vec::new();
         decode_commands(&batch.frame, &batch.callers, &mut unrouted);
         let (mut rows, mut classifier) = (reply.answers(), AnswerClassifier::new(batch));
-        // Once the server misses one script's source, resend later calls with their sources too, to save round trips.
+        // After the server reports one script missing, resend the later scripts with their code too, to save round trips.
         let mut sent_sources = None;
         for mut command in unrouted {
             // The commands of an atomic batch are retried together, so the last answer represents all of them.
@@ -251,7 +254,7 @@ impl Channel {
                 sent_sources = Some(BTreeSet::new());
             }
             if sent_sources.as_mut().is_none_or(|sent| shared.scripts.restore(&mut command, sent)) {
-                no_effect.resubmit(command, self.own_index, value, shared);
+                no_effect.reroute_command(command, self.index_in_channels, value, shared);
             } else {
                 shared.completions.reject(command.caller.ticket, Rejection::Malformed);
             }
@@ -267,9 +270,9 @@ impl Channel {
             fail_batch(batch, Outcome::Rejected(Rejection::Malformed), shared);
             return;
         };
-        // Keep the expired session while unsent writes wait for an earlier frame. Rerouting them now could reorder them.
+        // Forgetting the session reroutes the unsent writes. Keep it if they could then overtake a frame in flight.
         let must_stay = self.in_flight.iter().any(|other| other.blocks_staged_writes);
-        if self.session == Session::Open(session) && !must_stay {
+        if self.session == SessionState::Open(session) && !must_stay {
             self.forget_session(shared);
         }
         if batch.may_have_executed && !is_planted(PlantedBug::ExpiryEndsDoubt) {
@@ -283,7 +286,7 @@ impl Channel {
     fn redirect(&mut self, link: ConnectionId, leader: NodeId, shared: &mut SharedState) {
         shared.counters.redirects += 1;
         self.last_rejection = Rejection::NoLeader;
-        self.leader_search_start.get_or_insert(shared.now);
+        self.leader_search_started_at.get_or_insert(shared.now);
         self.lanes.mark_failed(link, shared);
         if self.link != Some(link) {
             // An earlier redirect has already switched the channel to another node.
@@ -319,8 +322,9 @@ impl Channel {
         for batch in self.in_flight.iter_mut().filter(|batch| batch.is_in_flight_on(link)) {
             batch.mark_reply_lost();
         }
-        if matches!(self.session, Session::Opening { connection, .. } if connection == link) {
-            self.session = Session::Closed;
+        if matches!(self.session, SessionState::Opening { link: connection, .. } if connection == link)
+        {
+            self.session = SessionState::Closed;
         }
     }
 
@@ -328,7 +332,7 @@ impl Channel {
     /// Returns whether this channel used the connection.
     pub(crate) fn on_link_closed(&mut self, link: ConnectionId, shared: &mut SharedState) -> bool {
         self.lanes.mark_failed(link, shared);
-        self.reset_probe(link, shared);
+        self.reset_leader_probe(link, shared);
         let was_called = self.next_target.take_if(|it| it.1 == link).is_some();
         if was_called {
             shared.release_link(link);
@@ -352,7 +356,7 @@ impl Channel {
     fn fail_over(&mut self, shared: &mut SharedState) {
         self.release_target_links(shared);
         self.last_rejection = Rejection::Unreachable;
-        self.leader_search_start.get_or_insert(shared.now);
+        self.leader_search_started_at.get_or_insert(shared.now);
         self.rotate_target();
         if self.failure_count == 0 {
             // Retry at once after the first failure: the leader probably died, and another node may know its successor.
@@ -366,7 +370,7 @@ impl Channel {
 }
 
 /// Returns whether the reply asks to resend only part of an atomic batch.
-fn splits_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
+fn resends_part_of_atomic_batch(batch: &Batch, reply: &ReplyView<'_>) -> bool {
     let is_elsewhere =
         |(row, _): (Answer, &[u8])| AnswerVerdict::from_answer(row, batch).needs_resubmit();
     reply.answers().any(is_elsewhere) && !reply.answers().all(is_elsewhere)
@@ -395,13 +399,13 @@ fn complete_command(
             shared.completions.push_applied(ticket, effect, number, evidence, range);
         }
         AnswerVerdict::Blocked => {
-            shared.defer_blocked_outcome((ticket, number), evidence, value, range);
+            shared.defer_blocked_call((ticket, number), evidence, value, range);
         }
         AnswerVerdict::Rejected(rejection) => {
             shared.completions.fail(ticket, Outcome::Rejected(rejection), evidence);
         }
         AnswerVerdict::Unknown(reason) => {
-            // Clear the log position, because it may be that of the failed retry instead of the execution.
+            // Report no log position: this one may belong to the failed retry, not to the attempt that ran the command.
             let evidence = Evidence { place: Place::default(), ..evidence };
             shared.completions.fail(ticket, Outcome::Unknown(reason), evidence);
         }

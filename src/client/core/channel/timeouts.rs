@@ -4,7 +4,7 @@ use sunstar_base::{ConnectionId, Sequence};
 use sunstar_wire::client::encode_close_session;
 
 use super::reply::fail_batch;
-use super::{Channel, Session};
+use super::{Channel, SessionState};
 use crate::api::{Doubt, Outcome, Rejection};
 use crate::core::batch::{Batch, BatchState, StagedBatch};
 use crate::core::shared::SharedState;
@@ -24,9 +24,9 @@ impl Channel {
     }
 
     /// Restarts the timeouts of the requests on `link` after the group reports that it is busy with long calls.
-    pub(crate) fn on_busy(&mut self, link: ConnectionId, shared: &SharedState) {
-        self.leader_search_start.take_if(|_| self.link == Some(link));
-        if let Session::Opening { connection, sent_at, .. } = &mut self.session
+    pub(crate) fn restart_timeouts_on_busy(&mut self, link: ConnectionId, shared: &SharedState) {
+        self.leader_search_started_at.take_if(|_| self.link == Some(link));
+        if let SessionState::Opening { link: connection, sent_at, .. } = &mut self.session
             && *connection == link
         {
             *sent_at = shared.now;
@@ -74,7 +74,7 @@ impl Channel {
             for staged in std::mem::take(queue) {
                 if staged.deadline <= now {
                     shared.map_stale = true;
-                    reject_staged(staged, rejection, shared);
+                    reject_staged_batch(staged, rejection, shared);
                 } else {
                     queue.push_back(staged);
                 }
@@ -90,7 +90,7 @@ impl Channel {
 
     fn schedule_wakeup(&self, shared: &mut SharedState) {
         let timeout = shared.options.request_timeout;
-        if let Session::Opening { sent_at, .. } = self.session {
+        if let SessionState::Opening { sent_at, .. } = self.session {
             shared.schedule_wakeup(sent_at + timeout);
         }
         for batch in &self.in_flight {
@@ -112,7 +112,7 @@ impl Channel {
             fail_batch(batch, outcome, shared);
         }
         for staged in self.staged_writes.drain(..).chain(self.staged_reads.drain(..)) {
-            reject_staged(staged, Rejection::Closed, shared);
+            reject_staged_batch(staged, Rejection::Closed, shared);
         }
         self.close_session(shared)
     }
@@ -120,15 +120,15 @@ impl Channel {
     /// Rejects the unsent writes that are waiting for a session, with the latest failure reason.
     pub(super) fn reject_staged_writes(&mut self, shared: &mut SharedState) {
         for staged in std::mem::take(&mut self.staged_writes) {
-            reject_staged(staged, self.last_rejection, shared);
+            reject_staged_batch(staged, self.last_rejection, shared);
         }
         self.next_sequence = Sequence(1);
     }
 
     fn close_session(&mut self, shared: &mut SharedState) -> Option<(u64, ConnectionId)> {
-        let Session::Open(session) = self.session else { return None };
+        let SessionState::Open(session) = self.session else { return None };
         let link = self.link.filter(|&link| shared.is_ready(link))?;
-        self.session = Session::Closed;
+        self.session = SessionState::Closed;
         let request = shared.next_request_id();
         encode_close_session(request, self.group, session, shared.output(link));
         Some((request, link))
@@ -145,7 +145,7 @@ fn abandoned_outcome(batch: &Batch, rejection: Rejection, doubt: Doubt) -> Outco
     }
 }
 
-fn reject_staged(staged: StagedBatch, rejection: Rejection, shared: &mut SharedState) {
+fn reject_staged_batch(staged: StagedBatch, rejection: Rejection, shared: &mut SharedState) {
     for caller in &staged.callers {
         shared.completions.reject(caller.ticket, rejection);
     }

@@ -10,14 +10,14 @@ use crate::core::batch::{Batch, decode_commands};
 use crate::core::completions::{InternalOutcome, is_internal_ticket};
 use crate::core::unrouted::UnroutedCommand;
 
-/// Returns whether an answer may mean that the reply did not fit in a frame. The command's kind then decides.
+/// Returns whether an answer may mean that the reply is too large for a frame. Callers also check the command kind.
 #[inline]
 pub(super) fn may_start_transfer(row: Answer, value: &[u8]) -> bool {
     row.status == Status::ValueTooLarge || value == CROWDED || Handle::read(value).is_some()
 }
 
-/// Returns the outcome of the command at index `at` if its answer belongs to a chunked transfer. `commands` caches the
-/// decoded commands of `batch`.
+/// Returns the outcome of command number `at` in `batch`, if its answer concerns a large command or reply that is sent
+/// in chunks. `commands` caches the batch's decoded commands.
 #[cold]
 pub(super) fn transfer_step_outcome(
     batch: &Batch,
@@ -29,16 +29,17 @@ pub(super) fn transfer_step_outcome(
     evidence: Evidence,
 ) -> Option<InternalOutcome> {
     let ticket = batch.callers[at].ticket;
-    let applied = |effect| {
-        Outcome::Applied(Applied { effect, number: row.number, value: &[], place: evidence.place })
-    };
+    let place = evidence.place;
+    let number = row.number;
+    let applied = |effect| Outcome::Applied(Applied { effect, number, value: &[], place });
     let outcome = match *verdict {
         AnswerVerdict::Applied(effect) => applied(effect),
         AnswerVerdict::Blocked if is_internal_ticket(ticket) => applied(Effect::Done),
         AnswerVerdict::Rejected(rejection) if !batch.atomic => Outcome::Rejected(rejection),
         _ => return None,
     };
-    let step = InternalOutcome { ticket, outcome, evidence, value: value.to_vec(), command: None };
+    let mut step = InternalOutcome::new(ticket, outcome, evidence);
+    step.value = value.to_vec();
     if is_internal_ticket(ticket) {
         return Some(step);
     }

@@ -16,20 +16,20 @@ use crate::core::wire_fields::WireFields;
 
 #[doc(hidden)]
 impl Core {
-    /// Sets whether `submit_with_tail` and `resume` chain each command to run directly after the previous one. Needs
-    /// `Options::in_order`.
+    /// Sets whether a command passed to `submit_with_tail` or `resume` may run only directly after the one submitted
+    /// before it, which keeps a pipeline in order. Needs `Options::in_order`.
     #[inline]
     pub const fn chain(&mut self, follows: bool) {
         self.chains_commands = follows;
     }
 
-    /// Ends the current run of ordered commands. If the next command must be sent directly after the previous one, it
-    /// is held back until the caller resumes it.
+    /// Ends the current sequence of commands that keep their order by sharing a frame. A command that tries to continue
+    /// the sequence is held back until the caller calls `resume`.
     pub const fn break_chain(&mut self) {
         self.last_submit_order += 1;
     }
 
-    /// Sets whether frames flag writes that may run only directly after the previous one. Needs cluster version 5.
+    /// Sets whether the server is told which writes may run only right after the previous one. Needs cluster version 5.
     pub const fn mark_chains(&mut self, marks: bool) {
         self.shared.flags_chained_writes = marks;
     }
@@ -56,15 +56,14 @@ impl Core {
 impl Core {
     #[inline]
     pub(super) fn chained_caller(&mut self, ticket: u64, kind: OperationKind) -> Caller {
-        let (follows_previous, is_redis_command) =
-            (self.chains_commands, kind == OperationKind::Call);
-        Caller { follows_previous, is_redis_command, ..self.new_caller(ticket) }
+        let (follows_previous, is_call) = (self.chains_commands, kind == OperationKind::Call);
+        Caller { follows_previous, is_call, ..self.new_caller(ticket) }
     }
 
     #[inline]
     pub(super) fn chain_or_park(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
-        let channel = self.channel_of(slot).map(|position| &mut self.channels[position]);
-        if !channel.is_some_and(|it| it.try_enqueue_chained(command, caller, &self.shared)) {
+        let channel = self.channel_for_slot(slot).map(|position| &mut self.channels[position]);
+        if !channel.is_some_and(|it| it.try_stage_chained(command, caller, &self.shared)) {
             self.parked_commands.push_back(Parked(UnroutedCommand::new(&[*command], caller)));
         }
     }

@@ -22,8 +22,9 @@ use crate::core::shared::MisroutedCommand;
 use crate::core::unrouted::{Caller, UnroutedCommand};
 use crate::core::wire_fields::WireFields;
 
-/// The upper bound on the remaining timeout that a retry requires. It exceeds a round trip to most clusters.
-const RETRY_TIME_MARGIN_MAX: Micros = Micros::from_millis(500);
+/// A command is retried only if enough of its timeout is left for a reply. This caps that margin, and exceeds a round
+/// trip to most clusters.
+const TIME_NEEDED_FOR_RETRY_MAX: Micros = Micros::from_millis(500);
 
 impl Core {
     /// Stages a command or atomic batch on its slot's channel, or queues it until it can be routed. `caller` belongs to
@@ -41,7 +42,7 @@ impl Core {
         {
             self.lock_waiters.add_command(entry_id, UnroutedCommand::new(commands, caller));
         } else if self.unmapped_slots.contains(&slot) {
-            self.await_map(UnroutedCommand::new(commands, caller));
+            self.defer_until_new_map(UnroutedCommand::new(commands, caller));
         } else if self.redirects.is_paused(slot, self.shared.now)
             && !(is_planted(PlantedBug::PipelinePassesHold) && self.redirects.has_paused_commands())
         {
@@ -51,31 +52,37 @@ impl Core {
             let resume_at =
                 self.redirects.pause_command(slot, UnroutedCommand::new(commands, caller));
             self.shared.schedule_wakeup(resume_at.min(caller.deadline));
-        } else if let Some(position) = self.channel_of(slot) {
+        } else if let Some(position) = self.channel_for_slot(slot) {
             self.channels[position].stage(commands, caller, &mut self.shared);
-            self.mark_dirty(position);
+            self.mark_channel_dirty(position);
         } else {
-            self.await_map(UnroutedCommand::new(commands, caller));
+            self.defer_until_new_map(UnroutedCommand::new(commands, caller));
         }
     }
 
-    /// Routes a new command. Two-phase commit requests skip a slot's back-off, because they release its locks.
+    /// Routes a new command. A two-phase commit request is sent even while the slot's other commands are backing off,
+    /// because it is what releases the slot's locks.
     #[inline]
-    pub(super) fn route_new(&mut self, slot: Slot, command: &WireFields<'_>, caller: Caller) {
+    pub(super) fn route_new_command(
+        &mut self,
+        slot: Slot,
+        command: &WireFields<'_>,
+        caller: Caller,
+    ) {
         if self.redirects.has_paused_commands()
             && bypasses_locks(command)
-            && let Some(position) = self.channel_of(slot)
+            && let Some(position) = self.channel_for_slot(slot)
         {
             self.channels[position].stage(slice::from_ref(command), caller, &mut self.shared);
-            return self.mark_dirty(position);
+            return self.mark_channel_dirty(position);
         }
         self.route(slot, slice::from_ref(command), caller);
     }
 
     /// Routes the commands that are waiting to be rerouted, including those whose back-off after a redirect has ended.
     pub(super) fn route_pending(&mut self) {
-        let resume_at = self.redirects.resume(self.shared.now, &mut self.shared.unrouted_commands);
-        if let Some(time) = resume_at {
+        let unrouted = &mut self.shared.unrouted_commands;
+        if let Some(time) = self.redirects.resume_paused_commands(self.shared.now, unrouted) {
             self.shared.schedule_wakeup(time);
         }
         if self.shared.unrouted_commands.is_empty() {
@@ -93,23 +100,23 @@ impl Core {
     /// newer map has already changed the slot's target.
     pub(super) fn forward_redirected(&mut self) {
         let redirected = std::mem::take(&mut self.shared.redirected_commands);
-        for MisroutedCommand { command, source, target, blocking_lock } in redirected {
+        for MisroutedCommand { command, source_channel, target, blocking_lock } in redirected {
             let slot = command.slot();
             self.shared.counters.rerouted += command.len() as u64;
             if !blocking_lock.is_empty() {
                 self.wait_for_lock(command, blocking_lock);
-            } else if self.channel_of(slot) != Some(source) {
+            } else if self.channel_for_slot(slot) != Some(source_channel) {
                 self.shared.unrouted_commands.push(command);
             } else if let Some(target_channel) = self.channel_of_group(target) {
-                let map_owner = self.mapped_channel(slot);
-                let redirect = Redirect { source_channel: source, target_channel, map_owner };
+                let map_owner = self.channel_index_for_slot(slot);
+                let redirect = Redirect { source_channel, target_channel, map_owner };
                 self.shared.map_stale |=
                     self.redirects.record(slot, redirect, self.shared.now, &mut self.shared.random);
                 self.shared.unrouted_commands.push(command);
             } else {
                 let waiting = self.redirects.remove_redirect(slot);
                 self.shared.unrouted_commands.extend(waiting);
-                self.await_map(command);
+                self.defer_until_new_map(command);
             }
         }
     }
@@ -148,28 +155,28 @@ impl Core {
     }
 
     /// Returns the channel that `slot` is routed to, by a redirect or else by the shard map.
-    pub(super) fn channel_of(&self, slot: Slot) -> Option<usize> {
-        self.redirects.channel_of(slot).or_else(|| self.mapped_channel(slot))
+    pub(super) fn channel_for_slot(&self, slot: Slot) -> Option<usize> {
+        self.redirects.channel_for_slot(slot).or_else(|| self.channel_index_for_slot(slot))
     }
 
     /// Returns the group that commands for `slot` are currently sent to.
     #[doc(hidden)]
     #[inline]
     pub fn group_of(&self, slot: Slot) -> Option<GroupId> {
-        self.channel_of(slot).map(|position| self.channels[position].group)
+        self.channel_for_slot(slot).map(|position| self.channels[position].group)
     }
 
-    fn mapped_channel(&self, slot: Slot) -> Option<usize> {
-        self.shared.routing.as_ref()?.channel_of(slot)
+    fn channel_index_for_slot(&self, slot: Slot) -> Option<usize> {
+        self.shared.routing.as_ref()?.channel_for_slot(slot)
     }
 
     /// The channel of a group that the newest map lists.
     fn channel_of_group(&self, group: GroupId) -> Option<usize> {
         let position = *self.channel_by_group.get(&group)?;
-        self.channels[position].is_in_map().then_some(position)
+        self.channels[position].is_group_in_map().then_some(position)
     }
 
-    fn await_map(&mut self, command: UnroutedCommand) {
+    fn defer_until_new_map(&mut self, command: UnroutedCommand) {
         self.shared.map_stale = true;
         self.shared.schedule_wakeup(command.caller.deadline);
         if self.shared.options.in_order {
@@ -178,10 +185,10 @@ impl Core {
         self.awaiting_map.push(command);
     }
 
-    /// Returns the time that a command must have left to retry a migrating slot. Timing out in flight would turn a
-    /// definite rejection into an unknown outcome.
+    /// Returns how long before its deadline a command for a migrating slot stops being retried. A later retry could
+    /// time out in flight, and the caller would get "outcome unknown" instead of "not executed".
     pub(super) fn min_time_to_retry(&self) -> Micros {
-        RETRY_TIME_MARGIN_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
+        TIME_NEEDED_FOR_RETRY_MAX.min(Micros(self.shared.options.operation_timeout.0 / 8))
     }
 
     pub(super) fn reject_all(&mut self, unrouted: &[UnroutedCommand], reason: Rejection) {

@@ -7,7 +7,8 @@ use crate::core::link::{IDLE_TIMEOUT, LinkPhase, LinkPurpose};
 use crate::core::map_fetch::MapFetch;
 
 impl Core {
-    /// Handles a completed handshake with `end`, on a node with `smp` cores, and wakes the waiting channels.
+    /// Handles a completed handshake with the server core `end`, whose node has `smp` cores, and wakes the per-group
+    /// channels that waited for this connection.
     pub(super) fn on_link_ready(
         &mut self,
         connection: ConnectionId,
@@ -36,7 +37,7 @@ impl Core {
         let Some(link) = self.shared.links.get(&connection) else { return };
         let purpose = link.purpose;
         self.shared.counters.connections_lost += 1;
-        self.shared.close(connection);
+        self.shared.close_link(connection);
         self.on_link_lost(connection, purpose);
     }
 
@@ -71,7 +72,7 @@ impl Core {
             } else if self.channels.iter().any(|channel| channel.awaits_reply_on(connection)) {
                 self.reset_idle_timer(connection);
             } else {
-                self.shared.close(connection);
+                self.shared.close_link(connection);
             }
         }
     }

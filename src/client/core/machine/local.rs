@@ -14,7 +14,7 @@ use crate::core::relay::RelayRoute;
 
 #[doc(hidden)]
 impl Core {
-    /// Opens future sessions on behalf of gateway `owner`, which closes the sessions from before its restart.
+    /// Marks future sessions as owned by the gateway `owner`, so that groups close its sessions from before a restart.
     pub const fn set_owner(&mut self, owner: SessionOwner) {
         self.shared.session_owner = Some(owner);
     }
@@ -22,7 +22,7 @@ impl Core {
     /// Limits the connections to each other node to two, for the `gateway` of a node with `smp` cores; `None` lifts the limit.
     pub fn limit_links(&mut self, gateway: Option<PeerCore>, smp: u16) {
         let relay = gateway.map(|it| RelayRoute::for_gateway(it, smp));
-        if std::mem::replace(&mut self.shared.relay, relay) != relay {
+        if std::mem::replace(&mut self.shared.relay_route, relay) != relay {
             for channel in &mut self.channels {
                 channel.release_surplus_link(&mut self.shared);
             }
@@ -39,9 +39,9 @@ impl Core {
         self.shared.advance_clock(now);
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         link.last_received_at = self.shared.now;
-        link.frame_refs = Some(Vec::new());
-        // Treat the local connection as reaching the core that hosts the group, as the reactor forwards frames there.
-        let end = PeerCore { node, core: ShardMap::home_core(link.group, smp) };
+        link.zero_copy_frames = Some(Vec::new());
+        // Record the group's core as the other end, since the node forwards an in-process connection's frames to it.
+        let end = PeerCore { node, core: ShardMap::core_of_group(link.group, smp) };
         if self.on_link_ready(connection, end, smp).is_err() {
             self.abort_link(connection);
         }
@@ -53,8 +53,8 @@ impl Core {
         self.map_fetch.restart(&mut self.shared);
     }
 
-    /// Applies the local node's view of each group's leader and of which nodes are up. For a multi-lane group,
-    /// `leader_of` returns the local node if it leads a lane.
+    /// Tells the client which node leads each group and which nodes are up, as the local node sees it. For a group with
+    /// several leaders, `leader_of` returns the local node if it is one of them.
     pub fn see_leaders(
         &mut self,
         leader_of: &dyn Fn(GroupId) -> Option<NodeId>,
@@ -69,11 +69,11 @@ impl Core {
     pub fn lend_frames(&mut self, connection: ConnectionId, mut receive: impl FnMut(&[u8])) {
         let Some(link) = self.shared.links.get_mut(&connection) else { return };
         let mut sent = 0;
-        let frame_refs = link.frame_refs.iter_mut().flat_map(|it| it.drain(..));
-        for FrameRef { channel, request_id, offset } in frame_refs {
+        let frame_refs = link.zero_copy_frames.iter_mut().flat_map(|it| it.drain(..));
+        for FrameRef { channel_index, request_id, offset } in frame_refs {
             trusted_frames(&link.output[sent..offset]).for_each(|frame| receive(frame.bytes));
             sent = offset;
-            if let Some(frame) = self.channels[channel].in_flight_frame(request_id) {
+            if let Some(frame) = self.channels[channel_index].in_flight_frame(request_id) {
                 receive(frame);
             }
         }
@@ -84,7 +84,7 @@ impl Core {
     /// Returns the groups' script notifications (`schema/scripts.md`) to drain. The first call enables collection.
     #[inline]
     pub fn script_notes(&mut self) -> &mut Vec<u8> {
-        self.script_notifications.get_or_insert_default()
+        self.script_notes.get_or_insert_default()
     }
 
     /// Handles a reply on a local connection, in place of `handle_bytes`.
@@ -96,7 +96,7 @@ impl Core {
             (LinkPurpose::MapFetch, LocalReply::Map(view)) => self.on_map(connection, &view),
             (LinkPurpose::Commands(_), LocalReply::Answers(reply)) => {
                 let result = self.on_reply(connection, &reply.view());
-                self.shared.completions.attach_values(|| reply.into_values());
+                self.shared.completions.attach_value_buffer(|| reply.into_values());
                 self.advance_transfers();
                 result
             }

@@ -7,10 +7,12 @@
 //! ```
 
 use sunstar_base::{Micros, Slot};
-use sunstar_txn::locks::{FREE, LEASE_OVERDUE_PREFIX, LockOp, WAITING_PREFIX};
+use sunstar_txn::locks::{
+    LOCK_AVAILABLE_REPLY, LockOp, OVERDUE_LOCK_REPLY_PREFIX, WAIT_REPLY_PREFIX,
+};
 
 use super::Core;
-use crate::api::collections::renewal_delay;
+use crate::api::collections::parse_wait_renewal_delay;
 use crate::api::{Outcome, Rejection};
 use crate::core::completions::{IGNORED_TICKET, InternalOutcome};
 use crate::core::lock_waiters::{GrantedLockWait, LockWaiter};
@@ -18,8 +20,8 @@ use crate::core::shared::MisroutedCommand;
 use crate::core::unrouted::UnroutedCommand;
 
 impl Core {
-    /// Sets whether subsequent commands keep their order within a slot even if one waits for a lock. By default, with
-    /// `Options::in_order`, the commands submitted between two polls do.
+    /// Sets whether the commands submitted from now on queue behind an earlier one in their slot that waits for a lock.
+    /// By default, with `Options::in_order`, only commands submitted between the same two polls do so.
     #[doc(hidden)]
     #[inline]
     pub const fn share_stream(&mut self, is_shared: bool) {
@@ -27,7 +29,7 @@ impl Core {
             (self.last_order_stream + 1, is_shared);
     }
 
-    /// Adds a command that hit a lock to the matching lock queue entry, creating the entry if necessary.
+    /// Makes a command that found its key locked wait in the group's lock queue, sharing an existing place if possible.
     pub(super) fn wait_for_lock(&mut self, command: UnroutedCommand, wanted: Vec<u8>) {
         let (stream, wanted) = (command.caller.order_stream, (command.slot(), wanted));
         let by_stream = self.lock_waiters.find_by_stream(stream, wanted.0);
@@ -37,38 +39,39 @@ impl Core {
             // Mix the time into the random queue entry ID, because clients may share a random seed.
             let name = (self.shared.random.u64(..) ^ self.shared.now.0).to_le_bytes();
             self.lock_waiters.insert(self.transfers.last_ticket, name, wanted);
-            self.send_queue_request(self.transfers.last_ticket);
+            self.send_lock_queue_request(self.transfers.last_ticket);
             self.transfers.last_ticket
         });
         self.shared.schedule_wakeup(command.caller.deadline);
         self.lock_waiters.add_command(id, command);
     }
 
-    fn send_queue_request(&mut self, id: u64) {
+    fn send_lock_queue_request(&mut self, id: u64) {
         let entry = self.lock_waiters.entries.get_mut(&id).expect("it is open");
         entry.renew_at = None;
-        let (slot, call) = (entry.slot, LockOp::Enqueue.encode(&[&entry.id, &entry.lock]));
+        let (slot, call) =
+            (entry.slot, LockOp::QueueUntilUnlocked.encode(&[&entry.id, &entry.awaited_lock]));
         self.send_internal_call(id, slot, false, &call);
     }
 
-    pub(super) fn on_queue_reply(&mut self, step: &InternalOutcome) {
+    pub(super) fn on_lock_queue_reply(&mut self, step: &InternalOutcome) {
         let InternalOutcome { ticket: id, outcome, value, .. } = step;
         match outcome {
-            _ if value == FREE => self.wake_lock_waiters(*id),
-            Outcome::Applied(applied) if value.starts_with(WAITING_PREFIX) => {
-                let renew_at = self.shared.now + renewal_delay(value);
-                self.lock_waiters.set_token(*id, applied.number, renew_at);
+            _ if value == LOCK_AVAILABLE_REPLY => self.wake_lock_waiters(*id),
+            Outcome::Applied(applied) if value.starts_with(WAIT_REPLY_PREFIX) => {
+                let renew_at = self.shared.now + parse_wait_renewal_delay(value);
+                self.lock_waiters.set_wakeup_token(*id, applied.number, renew_at);
                 self.shared.schedule_wakeup(renew_at);
-                if !value.starts_with(LEASE_OVERDUE_PREFIX) {
-                    self.extend_deadlines(*id);
+                if !value.starts_with(OVERDUE_LOCK_REPLY_PREFIX) {
+                    self.extend_lock_wait_deadlines(*id);
                 }
             }
             _ => self.fall_back_to_polling(*id),
         }
     }
 
-    /// Extends the deadlines of commands whose awaited lock has an active holder, if `waits_while_busy` is set.
-    fn extend_deadlines(&mut self, id: u64) {
+    /// Gives queued commands more time because the lock's holder is still active. Only with `waits_while_busy`.
+    fn extend_lock_wait_deadlines(&mut self, id: u64) {
         let deadline = self.shared.now + Micros(self.shared.options.operation_timeout.0 / 2);
         let entry = self.lock_waiters.entries.get_mut(&id).filter(|_| self.shared.waits_while_busy);
         for command in entry.into_iter().flat_map(|it| &mut it.commands) {
@@ -77,17 +80,17 @@ impl Core {
     }
 
     pub(super) fn wake_lock_waiters(&mut self, id: u64) {
-        self.extend_deadlines(id);
+        self.extend_lock_wait_deadlines(id);
         let LockWaiter { id: name, slot, mut commands, .. } = self.lock_waiters.remove_entry(id);
         let last_call = self.shared.now + self.min_time_to_retry();
         let expired: Vec<_> =
             commands.extract_if(.., |it| it.caller.deadline <= last_call).collect();
         self.reject_all(&expired, Rejection::SlotMoving);
         if let Some(ticket) = commands.last().map(|last| last.caller.ticket) {
-            let granted = GrantedLockWait { server_entry_id: name, slot, ticket };
-            self.lock_waiters.granted_entries.push(granted);
+            let granted = GrantedLockWait { queue_entry_id: name, slot, ticket };
+            self.lock_waiters.granted_lock_waits.push(granted);
         } else {
-            self.leave_queue(name, slot);
+            self.leave_lock_queue(name, slot);
         }
         self.shared.unrouted_commands.extend(commands);
     }
@@ -95,29 +98,29 @@ impl Core {
     /// Falls back to retrying with back-off when the group cannot queue the commands, as when its disks are full.
     fn fall_back_to_polling(&mut self, id: u64) {
         let LockWaiter { slot, commands, .. } = self.lock_waiters.remove_entry(id);
-        let Some(source) = self.channel_of(slot) else {
+        let Some(source_channel) = self.channel_for_slot(slot) else {
             return self.shared.unrouted_commands.extend(commands);
         };
-        let target = self.channels[source].group;
-        let refused =
-            |command| MisroutedCommand { command, source, target, blocking_lock: Vec::new() };
-        self.shared.redirected_commands.extend(commands.into_iter().map(refused));
+        let target = self.channels[source_channel].group;
+        self.shared.redirected_commands.extend(commands.into_iter().map(|command| {
+            MisroutedCommand { command, source_channel, target, blocking_lock: Vec::new() }
+        }));
         self.forward_redirected();
     }
 
-    /// Leaves each lock queue once the commands that waited in it are answered. No command may be awaiting routing.
-    pub(super) fn leave_finished_queues(&mut self) {
-        for entry in std::mem::take(&mut self.lock_waiters.granted_entries) {
-            let channel = self.channel_of(entry.slot);
+    /// Gives up each place in a lock queue whose commands have been answered. Call only when all commands are routed.
+    pub(super) fn leave_unneeded_lock_queues(&mut self) {
+        for entry in std::mem::take(&mut self.lock_waiters.granted_lock_waits) {
+            let channel = self.channel_for_slot(entry.slot);
             if channel.is_some_and(|it| self.channels[it].has_command(entry.ticket)) {
-                self.lock_waiters.granted_entries.push(entry);
+                self.lock_waiters.granted_lock_waits.push(entry);
             } else {
-                self.leave_queue(entry.server_entry_id, entry.slot);
+                self.leave_lock_queue(entry.queue_entry_id, entry.slot);
             }
         }
     }
 
-    fn leave_queue(&mut self, name: [u8; 8], slot: Slot) {
+    fn leave_lock_queue(&mut self, name: [u8; 8], slot: Slot) {
         self.send_internal_call(IGNORED_TICKET, slot, false, &LockOp::LeaveQueue.encode(&[&name]));
     }
 
@@ -133,7 +136,7 @@ impl Core {
             };
             self.shared.schedule_wakeup(deadline);
             match *renew_at {
-                Some(at) if at <= self.shared.now => self.send_queue_request(id),
+                Some(at) if at <= self.shared.now => self.send_lock_queue_request(id),
                 Some(at) => self.shared.schedule_wakeup(at),
                 None => {}
             }

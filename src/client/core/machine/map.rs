@@ -5,7 +5,7 @@ use sunstar_wire::map::ClusterView;
 
 use super::{BadFrame, Core};
 use crate::core::channel::Channel;
-use crate::core::routing::{Routing, SlotRoute};
+use crate::core::routing::{SlotRoute, SlotRoutingTable};
 use crate::core::shared::LEADER_REFRESH_INTERVAL;
 
 impl Core {
@@ -46,12 +46,13 @@ impl Core {
                 let others = if others.is_empty() { &first[..] } else { others };
                 let channel = &mut self.channels[position];
                 channel.update_lane_leaders(group.leader, others, is_fetching, &mut self.shared);
-                self.mark_dirty(position);
+                self.mark_channel_dirty(position);
             }
         }
     }
 
-    /// Rejects a node of another cluster. Before the first map this counts as a refusal, since the seeds are wrong.
+    /// Rejects a node of another cluster. If no shard map has been received yet, the seed addresses must be wrong, so
+    /// this is also reported as a refused connection.
     pub(super) fn check_cluster(&mut self, found: ClusterId) -> Result<(), BadFrame> {
         if self.cluster.accepts(found) {
             return Ok(());
@@ -66,7 +67,7 @@ impl Core {
     }
 
     fn install_map(&mut self, view: &ClusterView) {
-        let mut routing = Routing { epoch: view.epoch, ..Routing::default() };
+        let mut routing = SlotRoutingTable { epoch: view.epoch, ..SlotRoutingTable::default() };
         for node in &view.nodes {
             routing.addresses.insert(node.node, node.client_address.clone());
             self.shared.record_core_count(node.node, node.smp);
@@ -79,13 +80,14 @@ impl Core {
             self.channels[position].apply_map(group, &mut self.shared);
         }
         for run in &view.slots {
-            let channel = self.channel_by_group[&run.group];
-            routing.ranges.push(SlotRoute { first_slot: run.first, last_slot: run.last, channel });
+            let channel_index = self.channel_by_group[&run.group];
+            let route = SlotRoute { first_slot: run.first, last_slot: run.last, channel_index };
+            routing.ranges.push(route);
         }
         self.shared.routing = Some(routing);
         self.shared.leader_refresh_at = self.shared.now + LEADER_REFRESH_INTERVAL;
         for position in 0..self.channels.len() {
-            self.mark_dirty(position);
+            self.mark_channel_dirty(position);
         }
     }
 
@@ -93,7 +95,7 @@ impl Core {
         if let Some(&position) = self.channel_by_group.get(&group) {
             return position;
         }
-        let position = self.vacant_channels.pop().unwrap_or(self.channels.len());
+        let position = self.free_channel_indexes.pop().unwrap_or(self.channels.len());
         let channel = Channel::new(group, position);
         if position < self.channels.len() {
             self.channels[position] = channel;
@@ -107,9 +109,9 @@ impl Core {
     /// Removes the drained channel of a removed group, and frees its index.
     pub(super) fn remove_channel(&mut self, position: usize) {
         self.channels[position].release_all_links(&mut self.shared);
-        let group =
-            std::mem::replace(&mut self.channels[position], Channel::placeholder(position)).group;
+        let group = self.channels[position].group;
+        self.channels[position] = Channel::for_removed_group(position);
         assert_eq!(self.channel_by_group.remove(&group), Some(position), "the channel of {group}");
-        self.vacant_channels.push(position);
+        self.free_channel_indexes.push(position);
     }
 }

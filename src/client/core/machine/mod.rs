@@ -46,7 +46,7 @@ pub struct Core {
     /// One channel per group that is in the latest map or has outstanding commands. A channel's index never changes.
     channels: Vec<Channel>,
     /// Unused indexes in `channels`, available for new groups.
-    vacant_channels: Vec<usize>,
+    free_channel_indexes: Vec<usize>,
     channel_by_group: VecMap<GroupId, usize>,
     /// The channels that may have something to send. `Channel::is_dirty` prevents duplicates.
     dirty_channels: Vec<usize>,
@@ -55,7 +55,7 @@ pub struct Core {
     redirects: SlotRedirects,
     lock_waiters: LockWaiters,
     /// The groups' notifications about scripts (`schema/scripts.md`), taken from replies. `None` unless requested.
-    script_notifications: Option<Vec<u8>>,
+    script_notes: Option<Vec<u8>>,
     /// Commands whose slots have no known group: they wait for a map.
     awaiting_map: Vec<UnroutedCommand>,
     /// With `Options::in_order`, the slots in `awaiting_map`. New commands for them also wait, to preserve order.
@@ -67,7 +67,7 @@ pub struct Core {
     keeps_command_order: bool,
     /// Whether each new command must be sent directly after the previous one, in the same frame.
     chains_commands: bool,
-    /// Commands held back because they could not directly follow the previous command. `take_parked` collects them.
+    /// Commands that had to be sent right behind the previous one, but could not be. `take_parked` hands them back.
     parked_commands: VecDeque<Parked>,
     /// Set by `shut_down`. New commands are rejected.
     closing: bool,
@@ -88,13 +88,13 @@ impl Core {
             keeps_command_order: shared.options.in_order,
             last_order_stream: 0,
             lock_waiters: LockWaiters::default(),
-            script_notifications: None,
+            script_notes: None,
             shared,
             credentials: None,
             cluster: ClusterId(0),
             connect_refusals: None,
             channels: Vec::new(),
-            vacant_channels: Vec::new(),
+            free_channel_indexes: Vec::new(),
             channel_by_group: VecMap::new(),
             dirty_channels: Vec::new(),
             map_fetch,
@@ -123,7 +123,7 @@ impl Core {
         let mut delta = [0; 8];
         let fields = command.to_wire(&mut delta);
         fields.check_limits()?;
-        self.submit_checked(now, ticket, &[fields]);
+        self.submit_validated(now, ticket, &[fields]);
         Ok(())
     }
 
@@ -142,8 +142,8 @@ impl Core {
         slot: Option<Slot>,
     ) -> Result<(), CommandError> {
         let (mut delta, string_max) = ([0; 8], self.transfers.string_bytes_max);
-        let fields = WireFields { suffix: tail, ..command.to_wire(&mut delta) }
-            .with_max_len(string_max.as_ref());
+        let fields = WireFields { tail, ..command.to_wire(&mut delta) }
+            .with_string_length_limit(string_max.as_ref());
         fields.check_limits()?;
         self.shared.advance_clock(now);
         if self.closing {
@@ -157,15 +157,15 @@ impl Core {
             let fields =
                 WireFields { value: stripped.as_deref().unwrap_or(fields.value), ..fields };
             let caller = self.chained_caller(ticket, fields.kind);
-            self.route_new(slot.unwrap_or_else(|| fields.slot()), &fields, caller);
+            self.route_new_command(slot.unwrap_or_else(|| fields.slot()), &fields, caller);
         } else {
-            self.submit_as_transfer(ticket, &[fields]);
+            self.submit_oversized_commands(ticket, &[fields]);
         }
         Ok(())
     }
 
-    /// Keeps a script source that the call with `ticket` references by name, until the call completes. The call must
-    /// not be [long](Self::is_long) even with its sources included.
+    /// Keeps a Lua script's source until the call with `ticket`, which only names the script, completes. Even with its
+    /// scripts included, the call must not be so [long](Self::is_long) that it needs chunks.
     #[doc(hidden)]
     pub fn lend_source(&mut self, ticket: u64, name: &Name, source: &Arc<[u8]>) {
         self.shared.scripts.retain(ticket, name, || source.clone());
@@ -188,11 +188,11 @@ impl Core {
         let commands = commands.iter().zip(&mut deltas);
         let commands: Vec<_> = commands.map(|(command, delta)| command.to_wire(delta)).collect();
         check_batch(&commands)?;
-        self.submit_checked(now, ticket, &commands);
+        self.submit_validated(now, ticket, &commands);
         Ok(())
     }
 
-    pub(crate) fn submit_checked(&mut self, now: Time, ticket: u64, commands: &[WireFields<'_>]) {
+    pub(crate) fn submit_validated(&mut self, now: Time, ticket: u64, commands: &[WireFields<'_>]) {
         self.shared.advance_clock(now);
         let caller = self.new_caller(ticket);
         if self.closing {
@@ -202,7 +202,7 @@ impl Core {
         }
     }
 
-    /// Sets whether the blocking command with `ticket` completes on its first reply, even if that says it is still waiting.
+    /// Sets whether the blocking command `ticket` completes on the server's first reply, even a "still waiting" one.
     #[doc(hidden)]
     pub fn hurry(&mut self, ticket: u64, is_hurried: bool) {
         self.shared.blocked_calls.set_immediate(ticket, is_hurried, &mut self.shared.completions);
@@ -254,7 +254,7 @@ impl Core {
         self.cluster
     }
 
-    /// Returns why nodes refuse the client, once it has been refused as many times as it has seeds.
+    /// Returns why the last connection was refused, once there are as many refusals as seed addresses.
     pub fn refusal(&self) -> Option<&str> {
         let (count, reason) = self.connect_refusals.as_ref()?;
         (*count >= self.map_fetch.seed_count()).then_some(reason)
@@ -340,7 +340,7 @@ impl Core {
         self.expire_lock_waiters();
         for position in 0..self.channels.len() {
             self.channels[position].handle_timeouts(&mut self.shared);
-            self.mark_dirty(position);
+            self.mark_channel_dirty(position);
         }
         self.abort_silent_links();
         self.resume_transfers();
@@ -368,7 +368,7 @@ impl Core {
         if let Some(Action::Send { connection }) = action
             && let Some(link) = self.shared.links.get_mut(&connection)
         {
-            link.send_queued = false;
+            link.is_send_queued = false;
         }
         action
     }
@@ -437,13 +437,13 @@ impl Core {
             submit_order: self.last_submit_order,
             order_stream: self.last_order_stream,
             follows_previous: false,
-            is_redis_command: false,
+            is_call: false,
         }
     }
 
-    fn mark_dirty(&mut self, position: usize) {
+    fn mark_channel_dirty(&mut self, position: usize) {
         let channel = &mut self.channels[position];
-        channel.reroute_if_removed(&mut self.shared);
+        channel.reroute_if_group_removed(&mut self.shared);
         if !channel.is_dirty {
             channel.is_dirty = true;
             self.dirty_channels.push(position);
@@ -454,7 +454,7 @@ impl Core {
     fn notify_channels(&mut self, notify: impl Fn(&mut Channel, &mut SharedState) -> bool) {
         for position in 0..self.channels.len() {
             if notify(&mut self.channels[position], &mut self.shared) {
-                self.mark_dirty(position);
+                self.mark_channel_dirty(position);
             }
         }
     }
@@ -462,7 +462,7 @@ impl Core {
     fn flush(&mut self) {
         self.advance_transfers();
         self.route_pending();
-        self.leave_finished_queues();
+        self.leave_unneeded_lock_queues();
         self.advance_transfers();
         for at in 0..self.dirty_channels.len() {
             let position = self.dirty_channels[at];
@@ -530,7 +530,8 @@ impl Core {
             (LinkPhase::Ready, LinkPurpose::Commands(_)) if frame.kind == FrameKind::Reply => {
                 let reply = parse_reply(frame).map_err(|_| BadFrame)?;
                 let result = self.on_reply(connection, &reply);
-                self.shared.completions.attach_values(|| reply.values().to_vec());
+                let copy_values = || reply.concatenated_values().to_vec();
+                self.shared.completions.attach_value_buffer(copy_values);
                 self.advance_transfers();
                 result
             }
@@ -548,7 +549,7 @@ impl Core {
             self.pending_closes.remove(&reply.head.request);
             return Ok(());
         }
-        let notifications = self.script_notifications.as_mut();
+        let notifications = self.script_notes.as_mut();
         if let Some(notifications) = notifications.filter(|_| !reply.notes.is_empty()) {
             notifications.extend_from_slice(reply.notes);
         }
@@ -566,11 +567,11 @@ impl Core {
         let Some(&position) = self.channel_by_group.get(&reply.head.group) else { return Ok(()) };
         let channel = &mut self.channels[position];
         if reply.head.request == 0 {
-            channel.on_busy(connection, &self.shared);
+            channel.restart_timeouts_on_busy(connection, &self.shared);
             return Ok(());
         }
         channel.on_reply(connection, reply, &mut self.shared).map_err(|_| BadFrame)?;
-        self.mark_dirty(position);
+        self.mark_channel_dirty(position);
         self.forward_redirected();
         let known = self.shared.routing.as_ref().map_or(0, |routing| routing.epoch);
         if reply.head.epoch > known {

@@ -14,6 +14,7 @@ use sunstar_base::limits::{LONG_KEY_MAX, LONG_VALUE_MAX};
 use sunstar_base::{ConnectionId, GroupId, Micros, NodeId, SessionOwner, Time, WallTime};
 use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 
+use self::OwnedOutcome::{Rejected, Unknown};
 use super::{Action, Core};
 use crate::{Applied, Command, CommandError, Doubt, Effect, Options, Outcome, Place, Rejection};
 
@@ -38,7 +39,7 @@ struct NetFaults {
     blackholed: u32,
     connect_refused: u32,
     /// The number of replies delivered before the next one is lost with its connection. Zero disables this.
-    reply_lost_after: u64,
+    replies_until_loss: u64,
 }
 
 /// An owned copy of a command's outcome.
@@ -168,8 +169,8 @@ impl World {
                 Outcome::Applied(Applied { effect, number, value, place }) => {
                     OwnedOutcome::Applied { effect, number, value: value.to_vec(), place }
                 }
-                Outcome::Rejected(reason) => OwnedOutcome::Rejected(reason),
-                Outcome::Unknown(cause) => OwnedOutcome::Unknown(cause),
+                Outcome::Rejected(reason) => Rejected(reason),
+                Outcome::Unknown(cause) => Unknown(cause),
             };
             let before = self.outcomes.insert(completion.ticket, outcome);
             assert!(before.is_none(), "ticket {} completed twice", completion.ticket);
@@ -198,9 +199,7 @@ impl World {
         self.perform_actions();
         let Some(next) = self.next_event_time() else { return false };
         self.now = self.now.max(next);
-        if let Some(event) = self.queue.first_entry()
-            && event.key().0 <= self.now
-        {
+        if let Some(event) = self.queue.first_entry().filter(|it| it.key().0 <= self.now) {
             let event = event.remove();
             self.deliver(event);
         }
@@ -216,7 +215,7 @@ impl World {
             Event::ToServer(connection, bytes) => {
                 let replies = self.cluster.receive(connection, &bytes);
                 self.replies_since_loss += u64::from(!replies.is_empty());
-                let after = self.network_faults.reply_lost_after;
+                let after = self.network_faults.replies_until_loss;
                 let due = after > 0 && self.replies_since_loss > after;
                 if due || self.roll_percent(self.network_faults.reply_lost) {
                     self.replies_since_loss = 0;
@@ -242,9 +241,7 @@ impl World {
     fn wait(&mut self, span: Micros) {
         let until = self.now + span;
         self.perform_actions();
-        while let Some(next) = self.next_event_time()
-            && next <= until
-        {
+        while self.next_event_time().is_some_and(|next| next <= until) {
             self.advance();
         }
         self.now = until;
@@ -346,7 +343,7 @@ fn an_oversized_command_is_rejected_locally() {
     world.run_until(1);
     world.submit(2, Command::Increment { key: b"k", delta: 1 });
     world.run_until(2);
-    assert_eq!(world.outcomes[&2], OwnedOutcome::Rejected(Rejection::NotANumber));
+    assert_eq!(world.outcomes[&2], Rejected(Rejection::NotANumber));
 }
 
 #[test]
@@ -410,8 +407,8 @@ fn an_unreachable_cluster_causes_a_rejection() {
     world.submit(0, APPEND);
     world.submit(1, Command::Get { key: b"k" });
     world.run_until(2);
-    assert_eq!(world.outcomes[&0], OwnedOutcome::Rejected(Rejection::Unreachable));
-    assert_eq!(world.outcomes[&1], OwnedOutcome::Rejected(Rejection::Unreachable));
+    assert_eq!(world.outcomes[&0], Rejected(Rejection::Unreachable));
+    assert_eq!(world.outcomes[&1], Rejected(Rejection::Unreachable));
     assert!(world.now >= Time(0) + Options::default().operation_timeout);
 }
 
@@ -421,7 +418,7 @@ fn disk_full_is_reported_at_once_with_or_without_a_session() {
     for ticket in [0, 2] {
         world.cluster.faults.disks_full = true;
         world.execute(ticket, APPEND);
-        assert_eq!(world.outcomes[&ticket], OwnedOutcome::Rejected(Rejection::DiskFull));
+        assert_eq!(world.outcomes[&ticket], Rejected(Rejection::DiskFull));
         world.cluster.faults.disks_full = false;
         world.execute(ticket + 1, APPEND);
         assert!(matches!(world.outcomes[&(ticket + 1)], OwnedOutcome::Applied { .. }));
@@ -438,8 +435,8 @@ fn an_unanswered_write_is_unknown_and_a_read_is_rejected() {
     world.submit(1, APPEND);
     world.submit(2, Command::Get { key: b"k" });
     world.run_until(3);
-    assert_eq!(world.outcomes[&1], OwnedOutcome::Unknown(Doubt::TimedOut));
-    assert!(matches!(world.outcomes[&2], OwnedOutcome::Rejected(_)));
+    assert_eq!(world.outcomes[&1], Unknown(Doubt::TimedOut));
+    assert!(matches!(world.outcomes[&2], Rejected(_)));
 }
 
 #[test]
@@ -451,7 +448,7 @@ fn a_closed_client_leaves_no_session() {
     world.submit(100, Command::Append { key: b"late", value: b"x" });
     world.core.shut_down(world.now);
     world.run_while(|world| !world.core.is_closed());
-    assert_eq!(world.outcomes[&100], OwnedOutcome::Rejected(Rejection::Closed));
+    assert_eq!(world.outcomes[&100], Rejected(Rejection::Closed));
     assert_eq!(world.cluster.session_count(), 0);
 }
 
@@ -468,10 +465,8 @@ fn check_outcomes(world: &World, appends: &BTreeMap<u64, Vec<u8>>) {
                 assert_eq!(found, 1, "{record} was acknowledged");
                 assert!(positions.insert(*place), "{record} shares its place {place}");
             }
-            OwnedOutcome::Rejected(reason) => {
-                assert_eq!(found, 0, "{record} was rejected: {reason}");
-            }
-            OwnedOutcome::Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
+            Rejected(reason) => assert_eq!(found, 0, "{record} was rejected: {reason}"),
+            Unknown(_) => assert!(found <= 1, "{record} happened {found} times"),
         }
     }
 }
@@ -503,7 +498,7 @@ fn chaos_world(groups: u32, seed: u64) -> World {
         reply_lost: 4,
         blackholed: 1,
         connect_refused: 10,
-        reply_lost_after: 0,
+        replies_until_loss: 0,
     };
     world
 }
@@ -531,7 +526,7 @@ fn run_chaos(seed: u64) -> World {
     check_outcomes(&world, &appends);
     for round in 0..20 {
         let read = &world.outcomes[&(round * 100 + 50)];
-        assert!(!matches!(read, OwnedOutcome::Unknown(_)), "a read has no doubt: {read:?}");
+        assert!(!matches!(read, Unknown(_)), "a read has no doubt: {read:?}");
     }
     world
 }
@@ -541,11 +536,10 @@ fn outcomes_are_correct_under_random_faults() {
     let (mut applied, mut unknown, mut repetitions) = (0, 0, 0);
     for seed in 0..200 {
         let world = run_chaos(seed);
-        let count = |wanted: fn(&OwnedOutcome) -> bool| {
-            world.outcomes.values().filter(|outcome| wanted(outcome)).count()
-        };
-        applied += count(|outcome| matches!(outcome, OwnedOutcome::Applied { .. }));
-        unknown += count(|outcome| matches!(outcome, OwnedOutcome::Unknown(_)));
+        for outcome in world.outcomes.values() {
+            applied += usize::from(matches!(outcome, OwnedOutcome::Applied { .. }));
+            unknown += usize::from(matches!(outcome, Unknown(_)));
+        }
         repetitions += world.cluster.repetitions;
     }
     assert!(applied > 200 * 20 * 21 / 2, "most commands happen: {applied}");
@@ -555,9 +549,6 @@ fn outcomes_are_correct_under_random_faults() {
 
 #[test]
 fn equal_seeds_give_equal_runs() {
-    let run = || {
-        let world = run_chaos(77);
-        (world.now, world.core.counters(), world.outcomes)
-    };
-    assert_eq!(run(), run());
+    let summary = |world: World| (world.now, world.core.counters(), world.outcomes);
+    assert_eq!(summary(run_chaos(77)), summary(run_chaos(77)));
 }

@@ -118,13 +118,13 @@ impl Core {
         self.awaits_room() && self.transfers.fetching_bytes == 0
     }
 
-    /// Limits to `bytes` the strings that long calls, and calls from `submit_with_tail`, may grow.
+    /// Sets the maximum length to which a command sent in chunks, or by `submit_with_tail`, may grow a string value.
     pub fn limit_strings(&mut self, bytes: usize) {
         let lowered = u32::try_from(bytes).ok().filter(|_| bytes < LONG_VALUE_MAX);
         self.transfers.string_bytes_max = lowered.map(u32::to_le_bytes);
     }
 
-    /// Returns whether the string length limit is below the default. It applies only to `Call` operations.
+    /// Returns whether the maximum string length was set below its default. Only Redis commands (`Call`) obey it.
     #[inline]
     pub const fn limits_strings(&self) -> bool {
         self.transfers.string_bytes_max.is_some()
@@ -145,7 +145,7 @@ impl Core {
             &mut self.transfers;
         let writes = !commands[0].is_read();
         if writes && let Some(first) = last_chunked_write.and_then(|id| active.get_mut(&id)) {
-            return first.later_writes.push(UnroutedCommand::new(commands, caller));
+            return first.held_back_writes.push(UnroutedCommand::new(commands, caller));
         }
         let fits = if let [command] = commands {
             command.fits_frame(*chunk_threshold)
@@ -156,7 +156,7 @@ impl Core {
         };
         if fits {
             self.route(commands[0].slot(), commands, caller);
-        } else if self.submit_as_transfer(caller.ticket, commands)
+        } else if self.submit_oversized_commands(caller.ticket, commands)
             && writes
             && self.shared.options.in_order
         {
@@ -164,13 +164,17 @@ impl Core {
         }
     }
 
-    /// Sends commands that a frame cannot carry directly. Returns whether they are uploaded in chunks.
+    /// Sends commands that do not fit an ordinary request frame. Returns whether they need a chunked upload.
     #[cold]
-    pub(super) fn submit_as_transfer(&mut self, ticket: u64, commands: &[WireFields<'_>]) -> bool {
+    pub(super) fn submit_oversized_commands(
+        &mut self,
+        ticket: u64,
+        commands: &[WireFields<'_>],
+    ) -> bool {
         let (call, shape) = LongCall::new(commands, self.transfers.chunk_threshold);
         let is_staged = self.is_long(call.len());
         if shape == CommandKind::Call && !is_staged {
-            // Only the routing key is empty or too long, so address the call by slot instead.
+            // The command needs no chunks: it is here only because its key is empty or too long. Route it by slot.
             self.send_internal_call(ticket, call.slot, call.reads, &call.buffer);
         } else {
             self.begin_transfer(ticket, call, shape);
@@ -199,7 +203,7 @@ impl Core {
             call,
             phase: TransferPhase::Running(None),
             deadline: self.shared.now + self.shared.options.operation_timeout,
-            later_writes: Vec::new(),
+            held_back_writes: Vec::new(),
         };
         (self.transfers.last_ticket, transfer)
     }
@@ -228,7 +232,7 @@ impl Core {
         let (caller, mut number) = (self.new_caller(ticket), [0; 8]);
         let string_max = self.transfers.string_bytes_max;
         let fields = Command::CallSlot { slot, call, reads }.to_wire(&mut number);
-        self.route_new(slot, &fields.with_max_len(string_max.as_ref()), caller);
+        self.route_new_command(slot, &fields.with_string_length_limit(string_max.as_ref()), caller);
     }
 
     #[inline]
@@ -241,12 +245,12 @@ impl Core {
     #[cold]
     fn on_internal_outcome(&mut self, mut step: InternalOutcome) {
         if self.lock_waiters.entries.contains_key(&step.ticket) {
-            return self.on_queue_reply(&step);
+            return self.on_lock_queue_reply(&step);
         }
         let (id, mut transfer) = if let Some(command) = step.command.take() {
             let (call, kind) = LongCall::new(&command.fields(), self.transfers.chunk_threshold);
-            let (id, transfer) =
-                self.new_transfer(Caller { ticket: step.ticket, ..command.caller }, call, kind);
+            let caller = Caller { ticket: step.ticket, ..command.caller };
+            let (id, transfer) = self.new_transfer(caller, call, kind);
             if transfer.kind == CommandKind::Get {
                 return self.send_first_step(id, transfer);
             }
@@ -277,8 +281,8 @@ impl Core {
                     return Some(TransferOutcome::rejected(step_rejection(outcome, &step.value)));
                 }
             },
-            TransferPhase::Uploading(token, staged) if step.value.starts_with(b"+") => {
-                self.upload_chunk(id, transfer, token, staged);
+            TransferPhase::Uploading(token, sent) if step.value.starts_with(b"+") => {
+                self.upload_chunk(id, transfer, token, sent);
             }
             TransferPhase::Uploading(token, _) => {
                 self.send_chunk_request(IGNORED_TICKET, slot, Stage::Drop(&token));
@@ -295,7 +299,7 @@ impl Core {
                 return self.on_call_reply(id, transfer, step);
             }
             TransferPhase::Fetching(handle, result, bytes) => {
-                return self.on_chunk(id, transfer, handle, result, bytes, &step);
+                return self.on_reply_chunk(id, transfer, handle, result, bytes, &step);
             }
             phase @ (TransferPhase::AwaitingMemory(..) | TransferPhase::BackingOff(_)) => {
                 unreachable!("no step is in flight in {phase:?}")
@@ -304,16 +308,10 @@ impl Core {
         None
     }
 
-    /// Uploads the chunk at offset `staged`, or runs the call if the upload is complete.
-    fn upload_chunk(
-        &mut self,
-        id: u64,
-        transfer: &mut ChunkedTransfer,
-        token: Token,
-        staged: usize,
-    ) {
+    /// Uploads the chunk at offset `sent`, or runs the call if the upload is complete.
+    fn upload_chunk(&mut self, id: u64, transfer: &mut ChunkedTransfer, token: Token, sent: usize) {
         let call = &mut transfer.call;
-        let rest = &call.body()[staged..];
+        let rest = &call.body()[sent..];
         if rest.is_empty() {
             let envelope = Envelope { before: &call.before, after: &call.after, grants: &[] };
             self.send_chunk_request(id, call.slot, Stage::Run(&token, envelope));
@@ -323,8 +321,8 @@ impl Core {
             }
         } else {
             let piece = &rest[..rest.len().min(self.transfers.chunk_size(call.body.len()))];
-            self.send_chunk_request(id, call.slot, Stage::Put(&token, staged as u64, piece));
-            transfer.phase = TransferPhase::Uploading(token, staged + piece.len());
+            self.send_chunk_request(id, call.slot, Stage::Put(&token, sent as u64, piece));
+            transfer.phase = TransferPhase::Uploading(token, sent + piece.len());
         }
     }
 
@@ -335,7 +333,7 @@ impl Core {
         step: InternalOutcome,
     ) -> Option<TransferOutcome> {
         let InternalOutcome { outcome, evidence, value: bytes, .. } = step;
-        let number = match outcome {
+        let integer_result = match outcome {
             Outcome::Applied(applied) => applied.number,
             Outcome::Unknown(_) if transfer.call.reads => {
                 return Some(TransferOutcome::rejected(Rejection::TimedOut));
@@ -349,21 +347,21 @@ impl Core {
             return self.retry_read(transfer, Rejection::Overloaded);
         }
         let Some(handle) = Handle::read(&bytes) else {
-            let reply = CallReply { bytes, number, evidence, is_chunked: false };
+            let reply = CallReply { bytes, integer_result, evidence, is_chunked: false };
             return Some(TransferOutcome::Replied(reply));
         };
         if transfer.call.reads && handle.length > self.transfers.fetch_budget_max as u64 {
-            self.release_reply(transfer, handle);
+            self.free_reply_on_server(transfer, handle);
             return Some(TransferOutcome::rejected(Rejection::MemoryFull));
         }
-        transfer.phase = TransferPhase::AwaitingMemory(handle, (number, evidence));
+        transfer.phase = TransferPhase::AwaitingMemory(handle, (integer_result, evidence));
         transfer.deadline = self.shared.now + self.shared.options.operation_timeout;
         self.transfers.fetch_queue.insert((transfer.submit_order, id));
         None
     }
 
-    /// Starts fetching the replies that fit in the memory budget, in command order. A caller that forwards replies in
-    /// order cannot free memory while an earlier one is missing.
+    /// Starts fetching the long replies that fit in the memory budget, in command order. Otherwise later replies could
+    /// fill the budget, while a caller that forwards them in order waits for an earlier one.
     fn fetch_queued_replies(&mut self) {
         let now = self.shared.now;
         while let Some((id, length)) = self.transfers.next_reply_to_fetch(now) {
@@ -371,7 +369,8 @@ impl Core {
                 self.transfers;
             let queued = &self.transfers.active[&id];
             let (total, is_write) = (fetching_bytes.saturating_add(length), !queued.call.reads);
-            // Keep part of the memory budget free for an earlier command's large reply from a slower group.
+            // Parallel fetches use at most a quarter of the memory limit, because an earlier command may yet get a
+            // large reply from a slower group.
             if fetching_bytes > 0 && total > fetch_budget.min(fetch_budget_max / 4) {
                 return;
             }
@@ -380,14 +379,14 @@ impl Core {
             if total > fetch_budget && length <= fetch_budget_max && !is_overdue {
                 return self.shared.schedule_wakeup(now + READ_BACKOFF.first);
             }
-            let mut transfer = self.transfers.take_queued_fetch(id);
+            let mut transfer = self.transfers.dequeue_fetch(id);
             let TransferPhase::AwaitingMemory(handle, result) = transfer.phase else {
                 unreachable!("it is queued")
             };
             let mut bytes = Vec::new();
             // A write has already executed, so fetch its reply even if that exceeds the memory budget for large replies.
             if total > fetch_budget && !is_write || bytes.try_reserve_exact(length).is_err() {
-                self.release_reply(&transfer, handle);
+                self.free_reply_on_server(&transfer, handle);
                 let end = lost_reply(&transfer, Rejection::MemoryFull, result.1);
                 self.finish_transfer(transfer, end);
                 continue;
@@ -413,7 +412,7 @@ impl Core {
         transfer.phase = TransferPhase::Fetching(handle, result, bytes);
     }
 
-    fn on_chunk(
+    fn on_reply_chunk(
         &mut self,
         id: u64,
         transfer: &mut ChunkedTransfer,
@@ -435,28 +434,32 @@ impl Core {
         }
         self.transfers.fetching_bytes -= length;
         if transfer.is_logged {
-            self.release_reply(transfer, handle);
+            self.free_reply_on_server(transfer, handle);
         }
-        let (number, evidence) = result;
+        let (integer_result, evidence) = result;
         if bytes.len() == length {
             // The caller still holds the reply in memory, so deduct it from the memory budget for large replies.
             if self.transfers.fetch_budget < usize::MAX {
                 self.transfers.fetch_budget = self.transfers.fetch_budget.saturating_sub(length);
             }
             self.transfers.queue_deadline = transfer.deadline;
-            Some(TransferOutcome::Replied(CallReply { bytes, number, evidence, is_chunked: true }))
+            let reply = CallReply { bytes, integer_result, evidence, is_chunked: true };
+            Some(TransferOutcome::Replied(reply))
         } else if transfer.call.reads && step.value == GONE {
             // The channel has switched away from the replica that stored the reply, so repeat the read.
             self.retry_read(transfer, Rejection::TimedOut)
         } else {
-            Some(lost_reply(transfer, step_rejection(step.outcome, &step.value), evidence))
+            let cause = step_rejection(step.outcome, &step.value);
+            Some(lost_reply(transfer, cause, evidence))
         }
     }
 
-    /// Frees a long reply on the server. A replica frees a read's reply when its end offset is requested.
-    fn release_reply(&mut self, transfer: &ChunkedTransfer, Handle { token, length }: Handle) {
-        let stage =
-            if transfer.is_logged { Stage::Drop(&token) } else { Stage::Get(&token, length, 0) };
+    /// Tells the server to free a long reply that it stores for chunked download. For a read, which bypasses the log,
+    /// the signal is a request for zero bytes at the reply's end.
+    fn free_reply_on_server(&mut self, transfer: &ChunkedTransfer, handle: Handle) {
+        let Handle { token, length } = handle;
+        let is_logged = transfer.is_logged;
+        let stage = if is_logged { Stage::Drop(&token) } else { Stage::Get(&token, length, 0) };
         self.send_chunk_request(IGNORED_TICKET, transfer.call.slot, stage);
     }
 
@@ -474,17 +477,17 @@ impl Core {
     }
 
     fn finish_transfer(&mut self, transfer: ChunkedTransfer, end: TransferOutcome) {
-        let ChunkedTransfer { ticket, kind, later_writes, .. } = transfer;
+        let ChunkedTransfer { ticket, kind, held_back_writes, .. } = transfer;
         let completions = &mut self.shared.completions;
         match end {
-            TransferOutcome::Replied(replied) => kind.complete(ticket, replied, completions),
+            TransferOutcome::Replied(reply) => kind.complete_from_reply(ticket, reply, completions),
             TransferOutcome::Failed(outcome, evidence) => {
-                kind.fail(ticket, outcome, evidence, completions);
+                kind.fail_all_commands(ticket, outcome, evidence, completions);
             }
         }
         let newest = self.transfers.last_chunked_write.take();
-        for follower in later_writes {
-            self.submit_checked(self.shared.now, follower.caller.ticket, &follower.fields());
+        for follower in held_back_writes {
+            self.submit_validated(self.shared.now, follower.caller.ticket, &follower.fields());
         }
         self.transfers.last_chunked_write = newest;
     }

@@ -105,11 +105,10 @@ pub fn connect<R: Runtime>(
         driver_dropped: false,
         driver_waker: None,
     };
-    let shared = Rc::new(SharedState { runtime, state: RefCell::new(state) });
+    let shared_state = Rc::new(SharedState { runtime, state: RefCell::new(state) });
     let buffer = vec![0; READ_BUFFER_BYTES].into_boxed_slice();
-    let driver =
-        Driver { shared: Rc::clone(&shared), connections: VecMap::new(), timer: None, buffer };
-    (Client { shared }, driver)
+    let client = Client { shared: Rc::clone(&shared_state) };
+    (client, Driver { shared: shared_state, connections: VecMap::new(), timer: None, buffer })
 }
 
 impl<R: Runtime> Client<R> {
@@ -262,7 +261,7 @@ impl<R: Runtime> Future for Driver<R> {
                 state.core.shut_down(shared.runtime.now());
             }
             this.perform(&mut state.core);
-            let moved = this.move_bytes(&mut state.core, context)
+            let moved = this.poll_connection_io(&mut state.core, context)
                 | this.move_time(&mut state.core, context);
             let wakers = state.deliver_outcomes();
             if state.closing && state.core.is_closed() {
@@ -291,7 +290,7 @@ impl<R: Runtime> Drop for Driver<R> {
 }
 
 impl<R: Runtime> Driver<R> {
-    /// Opens and closes connections as the core requests. `move_bytes` does the sending.
+    /// Opens and closes connections as the core requests. `poll_connection_io` does the sending.
     fn perform(&mut self, core: &mut Core) {
         while let Some(action) = core.poll_action() {
             match action {
@@ -306,7 +305,7 @@ impl<R: Runtime> Driver<R> {
     }
 
     /// Reads and writes on all connections until they would block. Returns whether the core received an event.
-    fn move_bytes(&mut self, core: &mut Core, context: &mut Context<'_>) -> bool {
+    fn poll_connection_io(&mut self, core: &mut Core, context: &mut Context<'_>) -> bool {
         let now = self.shared.runtime.now();
         let mut had_event = false;
         let buffer = &mut self.buffer;
@@ -341,7 +340,7 @@ impl<R: Runtime> Driver<R> {
 #[derive(Clone, Copy)]
 struct ConnectionClosed;
 
-/// Reads and writes on one connection. Returns whether the core received an event.
+/// Reads and writes on one connection. Returns whether an event was passed to the client state machine, `core`.
 fn poll_connection<S: AsyncRead + AsyncWrite + Unpin>(
     id: ConnectionId,
     connection: &mut Connection<S>,

@@ -14,13 +14,13 @@ use sunstar_fake_cluster::cluster::{FakeCluster, Faults};
 use super::{Client, LocalFuture, Runtime, connect};
 use crate::{ClientError, Command, CommandError, Multi, MultiAnswer, Options, Rejection};
 
-/// A runtime that connects to a fake cluster over in-memory pipes, which break after `writes_per_pipe` writes.
+/// A runtime that connects to a fake cluster over in-memory pipes, which break after `writes_until_break` writes.
 #[derive(Clone)]
 struct MemoryRuntime {
     cluster: Rc<RefCell<FakeCluster>>,
     now: Rc<Cell<u64>>,
     last_connection: Rc<Cell<u64>>,
-    writes_per_pipe: u32,
+    writes_until_break: u32,
 }
 
 struct Pipe {
@@ -32,11 +32,11 @@ struct Pipe {
 }
 
 impl MemoryRuntime {
-    fn new(faults: Faults, writes_per_pipe: u32) -> Self {
+    fn new(faults: Faults, writes_until_break: u32) -> Self {
         let mut cluster = FakeCluster::new(3, 3, 1);
         cluster.faults = faults;
         let (now, last_connection) = (Rc::default(), Rc::default());
-        Self { cluster: Rc::new(RefCell::new(cluster)), now, last_connection, writes_per_pipe }
+        Self { cluster: Rc::new(RefCell::new(cluster)), now, last_connection, writes_until_break }
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -60,7 +60,7 @@ impl Runtime for MemoryRuntime {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             runtime.cluster.borrow_mut().connect(connection, &address);
-            let writes_left = runtime.writes_per_pipe;
+            let writes_left = runtime.writes_until_break;
             Ok(Pipe { runtime, connection, inbox: Vec::new(), writes_left, read_waker: None })
         })
     }

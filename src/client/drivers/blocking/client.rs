@@ -166,10 +166,10 @@ impl Client {
         request.start(self.core.operation_timeout());
         loop {
             let outcome = self.execute(request.command());
-            let Some(answer) = request.advance(outcome)? else { continue };
+            let Some(answer) = request.handle_answer(outcome)? else { continue };
             if request.prepare_reply_release(&answer) {
-                // The server keeps a blocking command's reply until it is released. Queue the release to go with the
-                // next command, under ticket 0, which no caller gets.
+                // The server stores a blocking command's reply until told to free it. Queue that request, to be sent
+                // with the next command. Nobody awaits its outcome, so it uses the unassigned ticket 0.
                 _ = self.core.submit(self.clock.now(), 0, request.command());
             }
             return request.result(answer);

@@ -28,7 +28,7 @@ pub struct Sockets {
     /// The open sockets by epoll token. Tokens are never reused.
     by_token: BTreeMap<u64, Socket>,
     /// The token of each core's connection.
-    tokens: BTreeMap<(usize, ConnectionId), u64>,
+    token_by_connection: BTreeMap<(usize, ConnectionId), u64>,
     next_token: u64,
     /// Addresses that failed to connect. The next attempt tries another address of the same host.
     failed_addresses: Unreachable<SocketAddr>,
@@ -86,7 +86,7 @@ impl Sockets {
             security_config: access,
             epoll: epoll::create(epoll::CreateFlags::CLOEXEC)?,
             by_token: BTreeMap::new(),
-            tokens: BTreeMap::new(),
+            token_by_connection: BTreeMap::new(),
             next_token: 1,
             failed_addresses: Unreachable::default(),
             events: Vec::with_capacity(EVENTS_MAX),
@@ -94,7 +94,7 @@ impl Sockets {
         })
     }
 
-    /// Performs all pending actions of `core`. `owner` identifies the core in later events.
+    /// Performs the connects, sends and closes that the client `core` requests. Later events name it by `owner`.
     pub fn perform(&mut self, owner: usize, core: &mut impl Machine, now: Time) {
         while let Some(action) = core.poll_action() {
             match action {
@@ -105,7 +105,7 @@ impl Sockets {
                     }
                 }
                 Action::Send { connection } => {
-                    if let Some(&token) = self.tokens.get(&(owner, connection)) {
+                    if let Some(&token) = self.token_by_connection.get(&(owner, connection)) {
                         self.flush(token, core, now);
                     }
                 }
@@ -191,7 +191,7 @@ impl Sockets {
         let socket =
             Socket { client_index, connection, address, stream, transport, established: false };
         self.by_token.insert(token, socket);
-        self.tokens.insert((client_index, connection), token);
+        self.token_by_connection.insert((client_index, connection), token);
         Ok(())
     }
 
@@ -264,7 +264,7 @@ impl Sockets {
     /// Removes a broken connection and reports it to the core.
     fn fail_connection(&mut self, token: u64, core: &mut impl Machine, now: Time) {
         if let Some(socket) = self.by_token.remove(&token) {
-            self.tokens.remove(&(socket.client_index, socket.connection));
+            self.token_by_connection.remove(&(socket.client_index, socket.connection));
             if !socket.established {
                 self.failed_addresses.note(socket.address);
             }
@@ -274,7 +274,7 @@ impl Sockets {
 
     /// Closes a connection at the core's request. Dropping the stream also removes it from epoll.
     fn remove(&mut self, owner: usize, connection: ConnectionId) {
-        let Some(token) = self.tokens.remove(&(owner, connection)) else { return };
+        let Some(token) = self.token_by_connection.remove(&(owner, connection)) else { return };
         if let Some(socket) = self.by_token.remove(&token)
             && !socket.established
         {

@@ -35,7 +35,7 @@ pub struct Execution {
     /// The outcome if the runtime shuts down before the driver has answered.
     shutdown_error: ClientError,
     /// Keeps the driver running when every `Client` is dropped first.
-    _requests: mpsc::UnboundedSender<Request>,
+    _driver_keep_alive: mpsc::UnboundedSender<Request>,
 }
 
 impl Client {
@@ -142,7 +142,7 @@ impl Client {
         } else {
             ClientError::Unknown(Doubt::Closed)
         };
-        (waiter, Execution { outcome, shutdown_error, _requests: self.requests.clone() })
+        (waiter, Execution { outcome, shutdown_error, _driver_keep_alive: self.requests.clone() })
     }
 
     fn send(&self, request: Request) {

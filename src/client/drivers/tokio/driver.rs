@@ -128,7 +128,7 @@ impl Driver {
         commands: &[WireFields<'_>],
         waiters: impl IntoIterator<Item = OutcomeSender>,
     ) {
-        self.core.submit_checked(now, self.next_ticket, commands);
+        self.core.submit_validated(now, self.next_ticket, commands);
         self.waiters.extend((self.next_ticket..).zip(waiters));
         self.next_ticket += commands.len() as u64;
     }

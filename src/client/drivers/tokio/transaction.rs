@@ -27,7 +27,7 @@ impl Client {
         tokio::time::sleep(span.into()).await;
     }
 
-    /// Runs the commit in its own task. Otherwise a cancelled caller would leave slots locked until their lease ends.
+    /// Runs the commit in its own task, so that dropping the caller's future cannot leave locks held until they expire.
     async fn run_commit(&self, mut commit: Commit) -> TxnResult {
         let client = self.clone();
         let task = tokio::spawn(async move {

@@ -35,6 +35,9 @@ fn a_directory_in_use_is_refused() {
 
 #[test]
 fn foreign_directory_is_rejected_naming_the_mismatch() {
+    use DataDirError::{
+        BelongsToOtherCluster, BelongsToOtherNode, JoinOnInitialNode, SettingChanged,
+    };
     let (_directory, ours) = temp_config();
     DataDir::open(&ours).expect("a first start");
     let open = |change: &dyn Fn(&mut NodeConfig)| {
@@ -43,16 +46,13 @@ fn foreign_directory_is_rejected_naming_the_mismatch() {
         DataDir::open(&config).expect_err("it differs")
     };
     let error = open(&|config| config.cluster = ClusterId(8));
-    assert!(matches!(error, DataDirError::OtherCluster { found: 7, expected: 8, .. }));
+    assert!(matches!(error, BelongsToOtherCluster { found: 7, expected: 8, .. }));
     let error = open(&|config| config.node = NodeId(2));
-    assert!(matches!(error, DataDirError::OtherNode { found: NodeId(1), expected: NodeId(2), .. }));
+    assert!(matches!(error, BelongsToOtherNode { found: NodeId(1), expected: NodeId(2), .. }));
     let error = open(&|config| config.initial_groups = 3);
-    assert!(matches!(
-        error,
-        DataDirError::SettingChanged { setting: "--groups", found: 2, expected: 3, .. }
-    ));
+    assert!(matches!(error, SettingChanged { setting: "--groups", found: 2, expected: 3, .. }));
     let error = open(&|config| config.initial_groups = 0);
-    assert!(matches!(error, DataDirError::JoinOnInitialNode { .. }));
+    assert!(matches!(error, JoinOnInitialNode { .. }));
 }
 
 #[test]

@@ -36,16 +36,17 @@ fn sample_groups() -> Groups {
             kind: 1,
             payload: Bytes::copy_of(&vec![u8::try_from(number).unwrap(); 1_000]),
         });
-        let retired = number == GROUPS;
+        let is_retired = number == GROUPS;
         // Mark the group that was removed from this node as having lost acknowledged entries.
         let forgotten =
-            LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after: Index(u64::MAX) };
+            LossRecord { kind: LossRecord::LOST_ENTRIES, resume_after_index: Index(u64::MAX) };
         let found = RecoveredGroup {
             hard_state: Some(HardStateRecord { term: Term(4), vote: Some(NodeId(1)) }),
-            last_reset: (!retired).then_some(SnapshotPosition { index: Index(90), term: Term(2) }),
-            data_loss: retired.then_some(forgotten),
-            retired,
-            entries: if retired { vec![] } else { entries.collect() },
+            last_reset: (!is_retired)
+                .then_some(SnapshotPosition { index: Index(90), term: Term(2) }),
+            data_loss: is_retired.then_some(forgotten),
+            is_retired,
+            entries: if is_retired { vec![] } else { entries.collect() },
             ..RecoveredGroup::default()
         };
         (GroupId(number), found)
@@ -64,7 +65,7 @@ fn populated_dir(smp: usize) -> tempfile::TempDir {
     let mut core_dirs: Vec<_> = (0..config.core_count()).map(empty).collect();
     for (group, found) in sample_groups() {
         let core_dir =
-            &mut core_dirs[usize::from(ShardMap::home_core(group, config.core_count()).0)];
+            &mut core_dirs[usize::from(ShardMap::core_of_group(group, config.core_count()).0)];
         core_dir.groups.insert(group, found);
         if group.0 < GROUPS {
             create_directory(&core_dir.directory).expect("made");
@@ -103,7 +104,7 @@ fn start_and_verify(directory: &Path, smp: usize) {
 
     let layout = data_dir.layout();
     let mut expected = vec!["lock".to_owned(), "superblock".to_owned()];
-    match layout.number() {
+    match layout.generation() {
         0 => expected.extend((0..smp).map(|core| format!("core-{core}"))),
         number => expected.push(format!("layout-{number}")),
     }
@@ -113,7 +114,7 @@ fn start_and_verify(directory: &Path, smp: usize) {
     assert_eq!(names.iter().filter(|name| name.starts_with("core-")).count(), smp);
     drop(data_dir);
     let again = DataDir::open(&config).expect("ours");
-    assert!(layout_matches(&config, &again), "both slots say so");
+    assert!(dir_layout_matches_config(&config, &again), "both slots say so");
 }
 
 fn open_and_migrate(config: &NodeConfig) -> Result<DataDir, LoadError> {
@@ -159,7 +160,7 @@ fn crash_during_migration(directory: &Path, steps: usize) -> bool {
     };
     let mut plan: Vec<Box<dyn FnMut() + '_>> = Vec::new();
     plan.push(Box::new(|| fs::create_dir(migration.layout.root()).expect("made")));
-    for core_dir in &migration.core_dirs {
+    for core_dir in &migration.new_core_dirs {
         plan.push(Box::new(|| {
             core_dir.write(&RecoveryProgress::default()).expect("written");
             torn(core_dir);
@@ -169,7 +170,7 @@ fn crash_during_migration(directory: &Path, steps: usize) -> bool {
             core_dir.write(&RecoveryProgress::default()).expect("written");
         }));
     }
-    plan.push(Box::new(|| data_dir.switch_superblock(migration.superblock).expect("switched")));
+    plan.push(Box::new(|| data_dir.commit_new_superblock(migration.superblock).expect("switched")));
     plan.push(Box::new(|| renamed(0)));
     plan.push(Box::new(|| renamed(1)));
     plan.push(Box::new(|| fs::remove_file(old.join("segment-0.log")).expect("removed")));
@@ -282,7 +283,7 @@ fn damaged_log_is_assumed_to_have_held_the_founded_groups() {
     config.shard_map = ShardMap::from_parts(parts).expect("sound");
 
     let after = migrate_with_unreadable_batch(directory.path(), &config);
-    let loss_of = |group| after.get(&group).map(|found| (found.loss_kind(), found.retired));
+    let loss_of = |group| after.get(&group).map(|found| (found.loss_kind(), found.is_retired));
     let votes = Some(LossRecord::LOST_VOTES);
     assert_eq!(loss_of(moved_away), Some((votes, false)), "it may have it still");
     assert_eq!(loss_of(incoming), Some((votes, true)), "nothing says that it had come");
@@ -295,7 +296,7 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     let config = test_config(directory.path(), 2);
     let mut data_dir = DataDir::open(&config).expect("ours");
     let earlier = Superblock { core_mapping: 0, ..data_dir.superblock() };
-    data_dir.switch_superblock(earlier).expect("written");
+    data_dir.commit_new_superblock(earlier).expect("written");
 
     let mut with_lanes = config.clone();
     let mut parts = config.shard_map.to_parts();
@@ -314,7 +315,7 @@ fn legacy_layout_is_rejected_only_if_it_has_lanes() {
     assert_eq!(data_dir.superblock().core_mapping, 0, "as it was");
     let data_dir =
         migrate_layout(&config, data_dir, &RecoveryProgress::default()).expect("it has no lanes");
-    assert_eq!(data_dir.superblock().core_mapping, Superblock::CORE_MAPPING);
+    assert_eq!(data_dir.superblock().core_mapping, Superblock::CORE_MAPPING_VERSION);
     drop(data_dir);
     start_and_verify(directory.path(), 2);
 }

@@ -17,7 +17,7 @@ const P99_WARN_THRESHOLD: Micros = Micros::from_millis(10);
 /// The lowest plausible median latency of a durable write. Even the fastest disks are slower.
 const PLAUSIBLE_LATENCY_MIN: Micros = Micros(6);
 /// The number of durable writes that should fit in an election timeout. An election needs several in a row.
-const WRITES_PER_ELECTION: u64 = 10;
+const WRITES_PER_ELECTION_TIMEOUT: u64 = 10;
 
 pub(super) fn run_checks(
     config: &NodeConfig,
@@ -89,7 +89,7 @@ fn check_speed(profile: &DiskProfile, write_path: WriteMode, election_timeout: M
         most.in_flight,
         write_path.writes_in_flight(|| profile.writes_in_flight()),
     );
-    let advised_us = one.p99_us * WRITES_PER_ELECTION;
+    let advised_us = one.p99_us * WRITES_PER_ELECTION_TIMEOUT;
     let timeout_ms = advised_us.div_ceil(1_000);
     Finding::ok("disk_speed", found)
         .warn_if(
@@ -110,12 +110,13 @@ fn check_speed(profile: &DiskProfile, write_path: WriteMode, election_timeout: M
 mod tests {
     use super::super::CheckStatus;
     use super::*;
-    use crate::node::disk_profile::WriteStats;
+    use crate::node::disk_profile::WriteBenchmarkResult;
 
     #[test]
     fn a_slow_disk_draws_a_warning_and_a_very_slow_one_a_longer_timeout() {
         let with_p99 = |p99_us| {
-            let sample = WriteStats { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
+            let sample =
+                WriteBenchmarkResult { in_flight: 1, per_second: 9, p50_us: p99_us, p99_us };
             let profile = DiskProfile { durable_writes: [sample; 3] };
             check_speed(&profile, WriteMode::Direct, Micros::from_secs(1))
         };

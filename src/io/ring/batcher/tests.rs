@@ -17,8 +17,8 @@ fn simulate(
     mut pause: impl FnMut(usize, Time) -> u64,
 ) -> BatchingStats {
     let (mut batcher, mut outcome) = (RequestBatcher::new(), BatchingStats::default());
-    let mut patterns: Vec<RequestPattern> =
-        (0..clients).map(|_| RequestPattern::default()).collect();
+    let mut patterns: Vec<ClientRequestTiming> =
+        (0..clients).map(|_| ClientRequestTiming::default()).collect();
     let mut request_times: Vec<Time> =
         (1..=clients as u64).map(|client| Time(client * 130)).collect();
     let mut answers = vec![Time(0); clients];
@@ -30,7 +30,7 @@ fn simulate(
                 served.push(client);
             }
         }
-        if batcher.try_start_round(now) {
+        if batcher.start_round_if_due(now) {
             batcher.delayed_requests().drain(|client, _| served.push(client));
         }
         outcome.requests += served.len();

@@ -10,18 +10,18 @@ fn wakers(cores: usize) -> Arc<[CoreWaker]> {
     (0..cores).map(|_| CoreWaker::new().expect("descriptors are left")).collect()
 }
 
-fn two_cores() -> (Mesh, Mesh, Ring) {
+fn two_cores() -> (CoreMesh, CoreMesh, Ring) {
     let mut meshes = connect_cores(&wakers(2));
     (meshes.remove(0), meshes.remove(0), Ring::for_test(Features::ALL))
 }
 
-fn numbered_message(ticket: u64) -> MeshMessage {
-    MeshMessage::StatusRequest { ticket, detail: sunstar_admin::StatusDetail::None }
+fn numbered_message(request_id: u64) -> MeshMessage {
+    MeshMessage::StatusRequest { request_id, detail: sunstar_admin::StatusDetail::None }
 }
 
 fn message_number(message: &MeshMessage) -> u64 {
     match message {
-        MeshMessage::StatusRequest { ticket, .. } => *ticket,
+        MeshMessage::StatusRequest { request_id, .. } => *request_id,
         _ => panic!("another letter"),
     }
 }
@@ -79,11 +79,11 @@ fn sleeping_core_never_misses_a_message() {
 }
 
 /// Ping-pongs messages between two cores, so that a lost wake-up deadlocks the test.
-fn exchange_messages(mut mesh: Mesh, mut ring: Ring) {
+fn exchange_messages(mut mesh: CoreMesh, mut ring: Ring) {
     let other = 1 - mesh.own_core.0;
     let notifier = mesh.wakers[usize::from(mesh.own_core.0)].eventfd.clone();
     mesh.register_ring(&ring).unwrap();
-    ring.watch(0, &notifier, Interest::Readable);
+    ring.watch_fd(0, &notifier, Interest::Readable);
     for ticket in 0..2_000 {
         mesh.send(CoreId(other), numbered_message(ticket));
         mesh.flush(&mut ring);
@@ -91,7 +91,7 @@ fn exchange_messages(mut mesh: Mesh, mut ring: Ring) {
             if !ring.wait_for_completions(Micros::from_secs(3_600)).is_empty() {
                 assert!(notifier.reset());
                 assert!(mesh.wakers.iter().any(|it| it.ring_fd.get().is_none()));
-                ring.watch(0, &notifier, Interest::Readable);
+                ring.watch_fd(0, &notifier, Interest::Readable);
             }
         }
         mesh.mark_awake();

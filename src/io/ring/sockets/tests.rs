@@ -48,7 +48,7 @@ impl Harness {
             match completion {
                 Completion::Received(tag, buffer) => {
                     self.sockets.append_input(Token(tag), &buffer);
-                    self.ring.recycle(buffer);
+                    self.ring.recycle_buffer(buffer);
                 }
                 Completion::Readable(tag)
                     if let Some(socket) = self.sockets.get_mut(Token(tag)) =>
@@ -162,7 +162,7 @@ fn unsent_output_is_buffered_and_pauses_reading() {
         for chunk_size in [30_000, 300_000] {
             let (token, mut other) = table.accept(Role::Client);
             let (mut random, mut sent) = (fastrand::Rng::with_seed(2), Vec::new());
-            while table.socket(token).blocked_bytes() <= 8 * BACKPRESSURE_BYTES {
+            while table.socket(token).unsent_bytes_if_blocked() <= 8 * BACKPRESSURE_BYTES {
                 let mut bytes = vec![0; chunk_size];
                 random.fill(&mut bytes);
                 sent.extend_from_slice(&bytes);
@@ -251,11 +251,11 @@ fn only_peer_links_preallocate_a_whole_frame() {
             let socket = table.socket(token);
             socket.buffer_partial_frame(&[1; 1_000], 3_000);
             for missing in [2_000, 1_000] {
-                assert_eq!(socket.missing_bytes(), missing);
+                assert_eq!(socket.missing_frame_bytes(), missing);
                 socket.append_input(&[1; 1_000]);
             }
             assert_eq!(socket.take_input().ok().map(|it| it.capacity()), Some(capacity));
-            assert_eq!(socket.missing_bytes(), 0);
+            assert_eq!(socket.missing_frame_bytes(), 0);
         }
     });
 }

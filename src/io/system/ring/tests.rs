@@ -41,8 +41,8 @@ fn all_backends() -> impl Iterator<Item = Ring> {
 fn read_and_write_watches_complete_once_and_independently() {
     for mut ring in all_backends() {
         let (near, mut far) = UnixStream::pair().unwrap();
-        ring.watch(7, &near, Interest::Readable);
-        ring.watch(7, &near, Interest::Writable);
+        ring.watch_fd(7, &near, Interest::Readable);
+        ring.watch_fd(7, &near, Interest::Writable);
         assert!(matches!(ring.next_completions()[..], [Completion::Writable(7)]));
         far.write_all(b"never read").unwrap();
         assert!(matches!(ring.next_completions()[..], [Completion::Readable(7)]));
@@ -55,12 +55,12 @@ fn cancelled_watch_stays_silent_even_if_the_socket_was_cloned() {
     for mut ring in all_backends() {
         let (near, mut far) = UnixStream::pair().unwrap();
         let _copy = near.try_clone().unwrap();
-        ring.watch(7, &near, Interest::Readable);
+        ring.watch_fd(7, &near, Interest::Readable);
         ring.cancel(7, Interest::Readable);
         ring.close(near.into());
         while ring.next_completions().is_empty() {}
         let (next, _silent) = UnixStream::pair().unwrap();
-        ring.watch(8, &next, Interest::Readable);
+        ring.watch_fd(8, &next, Interest::Readable);
         far.write_all(b"late").unwrap();
         assert!(!ring.wait(WaitParams::NON_BLOCKING));
     }
@@ -72,11 +72,18 @@ fn each_of_many_transfers_completes_with_its_own_result() {
         let named = tempfile::NamedTempFile::new().unwrap();
         let files = [named.reopen(), File::open(&named)].map(|file| Arc::new(file.unwrap()));
         for number in 0..=40_u8 {
-            let (mut memory, tag) = (BlockMemory::default(), number.into());
-            memory.ensure_len(1);
-            memory[..1][0] = number;
+            let (mut buffer, tag) = (BlockMemory::default(), number.into());
+            buffer.ensure_len(1);
+            buffer[..1][0] = number;
             let file = files[usize::from(number % 2)].clone();
-            ring.queue_io(FileIo { tag, is_write: true, file, offset: tag, memory, length: 1 });
+            ring.submit_file_io(FileIo {
+                tag,
+                is_write: true,
+                file,
+                offset: tag,
+                buffer,
+                length: 1,
+            });
         }
         for completion in std::iter::repeat_with(|| ring.next_completions()).flatten().take(41) {
             let Completion::FileIoDone(transfer, result) = completion else { panic!("unasked") };

@@ -183,7 +183,8 @@ pub(super) fn bitfield(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
 /// Executes one operation. Returns the number to reply with, or `None` on overflow in `FAIL` mode.
 fn execute_operation(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation) -> Option<i64> {
     let width = operation.integer_type;
-    let bits = read_bits(space.entry(key).and_then(Entry::text).unwrap_or_default(), operation);
+    let bits =
+        read_bits(space.entry(key).and_then(Entry::as_string).unwrap_or_default(), operation);
     let current = width.decode(bits);
     let (number, response) = match operation.action {
         Action::Get => return Some(current),
@@ -206,7 +207,7 @@ fn execute_operation(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation
 /// Writes the low bits of `number` to the operation's field. The string must already be long enough.
 fn write_bits(space: &mut Keyspace<'_>, key: &[u8], operation: &Operation, number: u64) {
     let (first, end) = (operation.offset / 8, operation.end_offset().div_ceil(8));
-    let value = space.entry(key).and_then(Entry::text).expect("made long enough before");
+    let value = space.entry(key).and_then(Entry::as_string).expect("made long enough before");
     let mut bytes = value.slice(first..end).into_owned();
     for bit_index in 0..operation.integer_type.bits as usize {
         let at = operation.offset + bit_index - first * 8;

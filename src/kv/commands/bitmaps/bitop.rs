@@ -8,7 +8,8 @@ use sunstar_meter as meter;
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
-use crate::calls::failure::{SYNTAX, owned_error, static_error, static_limit};
+use self::Operator::{CombineAllSources, ExactlyOne, FirstWithUnionOfRest};
+use crate::calls::failure::{SYNTAX, owned_error, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// The limit on the bytes that one `BITOP` reads before cluster version 4: a few milliseconds of work.
@@ -20,15 +21,15 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// A bitwise operation that merges one source's bytes into the result so far.
 type CombineFn = fn(&mut [u8], &[u8]);
 
-const OR_FN: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
-const AND_FN: CombineFn = |result, source| zip_with(result, source, |a, b| a & b);
+const BITWISE_OR: CombineFn = |result, source| zip_with(result, source, |a, b| a | b);
+const BITWISE_AND: CombineFn = |result, source| zip_with(result, source, |a, b| a & b);
 
 #[derive(Clone, Copy)]
 enum Operator {
     /// Folds all sources into a result that is initially filled with the given byte.
-    Fold(u8, CombineFn),
+    CombineAllSources(u8, CombineFn),
     /// Combines the first source with the union of the other sources.
-    FirstWithUnion(CombineFn),
+    FirstWithUnionOfRest(CombineFn),
     /// Keeps the bits that are set in exactly one source.
     ExactlyOne,
 }
@@ -40,11 +41,13 @@ pub(super) fn bitop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let lengths = sources.iter().flat_map(|key| space.string_len(key));
     let longest = lengths.max().unwrap_or(0);
     if longest * sources.len() > OPERAND_BYTES_MAX && !space.rules().meters_calls() {
-        return Err(static_limit("ERR the source keys of one BITOP have more than 64 MiB in all"));
+        return Err(static_limit_error(
+            "ERR the source keys of one BITOP have more than 64 MiB in all",
+        ));
     }
     space.check_memory(longest)?;
     let texts =
-        sources.iter().map(|key| space.entry(key).and_then(Entry::text).unwrap_or_default());
+        sources.iter().map(|key| space.entry(key).and_then(Entry::as_string).unwrap_or_default());
     let texts: Vec<_> = texts.collect();
     if longest == 0 {
         space.remove(target);
@@ -66,23 +69,23 @@ impl Operator {
     fn parse(name: &[u8], sources: usize, rules: Rules) -> Outcome<Self> {
         let name = name.to_ascii_uppercase();
         let operator = match &name[..] {
-            b"AND" => Self::Fold(0xff, AND_FN),
-            b"OR" => Self::Fold(0, OR_FN),
-            b"XOR" => Self::Fold(0, |result, source| zip_with(result, source, |a, b| a ^ b)),
+            b"AND" => CombineAllSources(0xff, BITWISE_AND),
+            b"OR" => CombineAllSources(0, BITWISE_OR),
+            b"XOR" => CombineAllSources(0, |result, source| zip_with(result, source, |a, b| a ^ b)),
             b"NOT" if sources == 1 => {
-                Self::Fold(0, |result, source| zip_with(result, source, |_, b| !b))
+                CombineAllSources(0, |result, source| zip_with(result, source, |_, b| !b))
             }
             b"NOT" => {
                 return Err(static_error("ERR BITOP NOT must be called with a single source key."));
             }
             _ if !rules.has_newer_options() => return Err(SYNTAX),
-            b"DIFF" => Self::FirstWithUnion(|rest, first| zip_with(rest, first, |a, b| !a & b)),
-            b"DIFF1" => Self::FirstWithUnion(|rest, first| zip_with(rest, first, |a, b| a & !b)),
-            b"ANDOR" => Self::FirstWithUnion(AND_FN),
-            b"ONE" => Self::ExactlyOne,
+            b"DIFF" => FirstWithUnionOfRest(|rest, first| zip_with(rest, first, |a, b| !a & b)),
+            b"DIFF1" => FirstWithUnionOfRest(|rest, first| zip_with(rest, first, |a, b| a & !b)),
+            b"ANDOR" => FirstWithUnionOfRest(BITWISE_AND),
+            b"ONE" => ExactlyOne,
             _ => return Err(SYNTAX),
         };
-        if matches!(operator, Self::FirstWithUnion(_)) && sources < 2 {
+        if matches!(operator, FirstWithUnionOfRest(_)) && sources < 2 {
             let name = name.escape_ascii();
             return Err(owned_error(format!(
                 "ERR BITOP {name} must be called with at least two source keys."
@@ -95,18 +98,20 @@ impl Operator {
     fn apply(self, sources: &[StrRef<'_>], range: &Range<usize>) -> Outcome<Vec<u8>> {
         let zeros = || vec![0; range.len()];
         match self {
-            Self::Fold(neutral, join) => {
-                fold_sources(vec![neutral; range.len()], sources, range, join)
+            CombineAllSources(neutral, join) => {
+                combine_source_bitmaps(vec![neutral; range.len()], sources, range, join)
             }
-            Self::FirstWithUnion(join) => {
-                let others = fold_sources(zeros(), &sources[1..], range, OR_FN)?;
-                fold_sources(others, &sources[..1], range, join)
+            FirstWithUnionOfRest(join) => {
+                let others = combine_source_bitmaps(zeros(), &sources[1..], range, BITWISE_OR)?;
+                combine_source_bitmaps(others, &sources[..1], range, join)
             }
-            Self::ExactlyOne => {
+            ExactlyOne => {
                 let (mut seen, mut repeated) = (zeros(), zeros());
                 for source in sources.chunks(1) {
-                    OR_FN(&mut repeated, &fold_sources(seen.clone(), source, range, AND_FN)?);
-                    seen = fold_sources(seen, source, range, OR_FN)?;
+                    let seen_again =
+                        combine_source_bitmaps(seen.clone(), source, range, BITWISE_AND)?;
+                    BITWISE_OR(&mut repeated, &seen_again);
+                    seen = combine_source_bitmaps(seen, source, range, BITWISE_OR)?;
                 }
                 zip_with(&mut seen, &repeated, |a, b| a & !b);
                 Ok(seen)
@@ -116,7 +121,7 @@ impl Operator {
 }
 
 /// Folds `range` of each source into `result`, which has the range's length.
-fn fold_sources(
+fn combine_source_bitmaps(
     mut result: Vec<u8>,
     sources: &[StrRef<'_>],
     range: &Range<usize>,
@@ -124,7 +129,7 @@ fn fold_sources(
 ) -> Outcome<Vec<u8>> {
     for source in sources {
         meter::charge_bytes(4, range.len());
-        work::check_limits(0)?;
+        work::check_work_limits(0)?;
         let mut rest = &mut result[..];
         for block in source.blocks(range.start.min(source.len())..range.end.min(source.len())) {
             join(rest.split_off_mut(..block.len()).expect("the blocks lie in the range"), block);

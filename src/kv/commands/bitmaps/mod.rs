@@ -30,14 +30,14 @@ fn parse_offset(text: &[u8]) -> Outcome<usize> {
     offset.ok_or(BAD_OFFSET)
 }
 
-const fn bit_of(byte: u8, offset: usize) -> u8 {
+const fn bit_at_offset(byte: u8, offset: usize) -> u8 {
     byte >> (7 - offset % 8) & 1
 }
 
 fn getbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let offset = parse_offset(args[2])?;
     let byte = space.look_up_value(args[1])?.unwrap_or_default().byte(offset / 8);
-    reply.integer(bit_of(byte, offset).into());
+    reply.integer(bit_at_offset(byte, offset).into());
     Ok(())
 }
 
@@ -53,7 +53,7 @@ fn setbit(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     }
     space.check_value_length(offset / 8 + 1)?;
     let byte = space.value(args[1])?.unwrap_or_default().byte(offset / 8);
-    let old = bit_of(byte, offset);
+    let old = bit_at_offset(byte, offset);
     let mask = 0x80 >> (offset % 8);
     let byte = if bit == 1 { byte | mask } else { byte & !mask };
     space.write_if_changed(args[1], offset / 8, &[byte]);
@@ -81,7 +81,7 @@ impl BitmapRange {
             [start] => (parse_int(start)?, -1),
             // `BITPOS` reports an invalid `BIT`/`BYTE` argument before it parses the end index.
             [start, _, unit]
-                if id == Id::BITPOS && space.uses_redis_reply_fixes() && !is_unit(unit) =>
+                if id == Id::BITPOS && space.has_redis_compatible_replies() && !is_unit(unit) =>
             {
                 return parse_int(start).and(Err(SYNTAX));
             }
@@ -150,7 +150,7 @@ fn bitpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
         reply.integer(-i64::from(bit));
         return Ok(());
     };
-    let range_of = if space.uses_redis_reply_fixes() { clamped_range } else { resolve_range };
+    let range_of = if space.has_redis_compatible_replies() { clamped_range } else { resolve_range };
     let range = span.first_and_last_bit(value.len(), range_of);
     match range.and_then(|(first, last)| find_first_bit(value, bit, first, last)) {
         Some(at) => reply.count(at),
@@ -167,8 +167,8 @@ fn find_first_bit(value: StrRef<'_>, bit: u8, first: usize, last: usize) -> Opti
     value.blocks(first / 8..last / 8 + 1).find_map(|block| {
         let (from, to) = (first.max(start), last.min(start + block.len() * 8 - 1));
         let bytes = block.iter().zip((start..).step_by(8)).filter(|&(&byte, _)| byte != none);
-        let mut bits =
-            bytes.flat_map(|(&byte, at)| (at..at + 8).filter(move |&at| bit_of(byte, at) == bit));
+        let mut bits = bytes
+            .flat_map(|(&byte, at)| (at..at + 8).filter(move |&at| bit_at_offset(byte, at) == bit));
         let found = bits.find(|&at| at >= from).filter(|&at| at <= to);
         meter::charge((found.unwrap_or(to) - from) as u64 / 32);
         start += block.len() * 8;

@@ -12,30 +12,34 @@ use crate::calls::wait::queue_id_of;
 use crate::calls::{Keyspace, Outcome};
 
 pub(crate) struct AwaitedKeys {
-    /// Whether several calls share the transaction. With one call, or in older cluster versions, no key is protected.
-    is_shared_transaction: bool,
-    /// The sorted keys to which earlier calls have pushed elements for a blocked client.
+    /// Whether several calls share the transaction, so that one could take an element pushed for a blocked client. With
+    /// one call, or in older cluster versions, no key is protected against that.
+    is_txn_shared_by_calls: bool,
+    /// The keys, sorted, that a client is blocked on and that earlier commands of this transaction have pushed to.
     keys: Vec<KeyLock>,
-    /// How many of the keys that the transaction has created have been checked for blocked clients.
+    /// How many of the transaction's new keys (`ready_keys`) were already checked for clients blocked on them.
     checked_key_count: usize,
 }
 
 impl AwaitedKeys {
-    pub(crate) const fn new(is_shared_transaction: bool) -> Self {
-        Self { is_shared_transaction, keys: Vec::new(), checked_key_count: 0 }
+    pub(crate) const fn new(is_txn_shared_by_calls: bool) -> Self {
+        Self { is_txn_shared_by_calls, keys: Vec::new(), checked_key_count: 0 }
     }
 
-    /// Runs the next call, failing if it uses a key filled for a blocked client. The gateway then runs the calls
-    /// separately.
-    pub(crate) fn run_checking_conflicts(
+    /// Runs the next command of a batched transaction. Fails if it uses a key to which an earlier one has pushed an
+    /// element for a blocked client; the gateway then runs the commands separately.
+    pub(crate) fn run_unless_key_is_awaited(
         &mut self,
         space: &mut Keyspace<'_>,
         call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
     ) -> Outcome {
-        let outcome =
-            if self.keys.is_empty() { call(space) } else { self.run_checking_keys(space, call) };
+        let outcome = if self.keys.is_empty() {
+            call(space)
+        } else {
+            self.run_and_detect_awaited_keys(space, call)
+        };
         for (kind, database, key) in space.ready_keys.iter().skip(self.checked_key_count) {
-            if self.is_shared_transaction
+            if self.is_txn_shared_by_calls
                 && find_queue(space, queue_id_of(*kind, *database, key)).is_some()
             {
                 let key = KeyLock::of_key(Location::of_key(key), LockMode::Exclusive);
@@ -46,7 +50,7 @@ impl AwaitedKeys {
         outcome
     }
 
-    fn run_checking_keys(
+    fn run_and_detect_awaited_keys(
         &self,
         space: &mut Keyspace<'_>,
         call: impl FnOnce(&mut Keyspace<'_>) -> Outcome,
@@ -57,9 +61,8 @@ impl AwaitedKeys {
         let is_awaited = used.iter().any(|key| key.conflict_with(&self.keys).is_some());
         space.key_usage.keys.get_mut().extend(used);
         if is_awaited {
-            Err(limit_error("TRYAGAIN a waiting client goes first".to_owned()))
-        } else {
-            outcome
+            return Err(limit_error("TRYAGAIN a waiting client goes first".to_owned()));
         }
+        outcome
     }
 }

@@ -13,12 +13,14 @@ use crate::calls::wait::queue_id_of;
 use crate::state::State;
 use crate::state::waiters::wakeup_token;
 
-/// Queues a renewal notice for each client blocked on a stream that this log entry removed.
+/// Tells each client that is blocked on a stream deleted by this log entry to resend its request at once.
 pub(crate) fn wake_stream_readers(state: &mut State) {
     for (database, key) in state.tables.events_mut().take_removed_streams() {
         let (slot, name) = locate_queue(queue_id_of(Kind::Stream, database, &key));
-        let queue =
-            state.tables.live_entry(slot, Name::of_record(&name)).and_then(Entry::collection);
+        let queue = state
+            .tables
+            .live_entry(slot, Name::of_internal_record(&name))
+            .and_then(Entry::collection);
         let Some(queue) = queue else { continue };
         let tokens =
             queue.iter().filter_map(|member| member.name.get(size_of::<u16>()..)).map(wakeup_token);

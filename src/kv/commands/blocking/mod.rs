@@ -31,7 +31,7 @@ use sunstar_base::scope::Scope;
 use sunstar_base::{Slot, signal};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
-use sunstar_txn::guests::JOIN_SUBCOMMAND;
+use sunstar_txn::guests::JOIN_TXN_SUBCOMMAND;
 use sunstar_txn::locks::WaitNotice;
 
 pub(super) use self::awaited_keys::AwaitedKeys;
@@ -40,10 +40,10 @@ use self::reservations::LOWEST_PRIORITY;
 pub(super) use self::shared_pops::pop_and_serve_waiters;
 pub(super) use self::wait_queues::has_watchers;
 use self::wait_queues::{
-    deliver_reply, dequeue, enqueue, ensure_queue_capacity, next_renewal, remove_waiter,
+    deliver_reply, dequeue, enqueue, ensure_queue_capacity, next_lease_renewal_ms, remove_waiter,
     waiter_at_rank,
 };
-pub(super) use self::watchers::{unwatch, watch, write_watch_reply};
+pub(super) use self::watchers::{begin_or_renew_watch, unwatch, write_watch_reply};
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::keyspace::DatabaseKey;
@@ -57,15 +57,15 @@ const COMMAND_BYTES_MAX: usize = 256 << 10;
 const LEGACY_COMMAND_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes that one call copies to a stream's blocked readers. The rest are served when they renew their waits.
-const STREAM_COPY_BYTES_MAX: i64 = 16 << 20;
+const BLOCKED_XREAD_COPY_BYTES_MAX: i64 = 16 << 20;
 
 /// The limit on the bytes that serving blocked clients may add in one call. In a chain of `BLMOVE`s, each client's
 /// reply holds a copy of the element.
-const SERVE_GROWTH_BYTES_MAX: u64 = 64 << 20;
+const UNBLOCKING_MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 /// Handles the internal `BLOCK` call, by which a gateway manages a blocking command's wait:
 /// `BLOCK START|RENEW|CANCEL|RETURN|PUSH id command…` or `BLOCK JOIN id join-info command…`.
-pub(super) fn handle_block(
+pub(super) fn handle_blocking_wait_call(
     space: &mut Keyspace<'_>,
     step: &[u8],
     id: &[u8],
@@ -74,12 +74,12 @@ pub(super) fn handle_block(
 ) -> Outcome {
     let may_return = space.rules().returns_elements();
     if step == b"PUSH" && may_return {
-        return push_back::push_back(space, command, reply);
+        return push_back::push_back_popped(space, command, reply);
     }
-    if let (JOIN_SUBCOMMAND, [join_info, command @ ..]) = (step, command)
+    if let (JOIN_TXN_SUBCOMMAND, [join_info, command @ ..]) = (step, command)
         && space.rules().serves_guests()
     {
-        return join_transaction(space, id, join_info, command, reply);
+        return join_waiter_to_txn(space, id, join_info, command, reply);
     }
     if id.len() > ID_BYTES_MAX || !Call::from_args(space, command).may_block(space) {
         return Err(SYNTAX);
@@ -87,7 +87,7 @@ pub(super) fn handle_block(
     let name = waiter_record_name(id);
     let reserved = reservations::claim_reserved_keys(space, &name, command);
     let outcome = run_subcommand(space, step, &name, command, reply);
-    reservations::release(space, &name, reserved);
+    reservations::release_reserved_keys(space, &name, reserved);
     outcome
 }
 
@@ -100,7 +100,7 @@ fn run_subcommand(
 ) -> Outcome {
     let may_return = space.rules().returns_elements();
     let waiter = Waiter::find(space.tables(), space.slot, name);
-    // Permissions are checked per command, so only the same command may collect the reply.
+    // Reject a different command under this ID: it could fetch a stored reply that its user has no permission for.
     if waiter.as_ref().is_some_and(|waiter| waiter.call != call_of(command)) {
         return Err(static_error("ERR another command waits under this ID"));
     }
@@ -110,8 +110,9 @@ fn run_subcommand(
         (b"RENEW" | b"CANCEL" | b"RETURN", None) => {
             return Err(static_error(signal::WAIT_FORGOTTEN));
         }
-        // A wait to share another client's transaction is cancelled instead of renewed, as the offer is outdated by now.
-        (b"RENEW", Some(waiter)) if waiter.reply.is_empty() && !waiter.has_joined_transaction() => {
+        // Renew the wait only if the client is still unserved. If it waits to be served by another client's
+        // transaction, that chance has passed by now, so the wait is cancelled below.
+        (b"RENEW", Some(waiter)) if waiter.reply.is_empty() && !waiter.has_joined_txn() => {
             return renew_wait(space, name, waiter, reply);
         }
         // If the reply is too long for the client, the element is pushed back so that it is not lost.
@@ -140,7 +141,7 @@ fn start_wait(
     reply: &mut Reply,
 ) -> Outcome {
     let Some(wait) = try_command(space, command, WaitAttempt::First, reply)? else { return Ok(()) };
-    let WaitCondition { queue_ids: queues, stream_positions: stream_ids, deadline } = wait;
+    let WaitCondition { queue_ids: queues, xread_after_ids, deadline } = wait;
     let call = call_of(command);
     if call.len() > LEGACY_COMMAND_BYTES_MAX && !space.rules().has_long_values() {
         return Err(static_error("ERR the keys to wait for exceed 64 KiB"));
@@ -149,29 +150,34 @@ fn start_wait(
         return Err(static_error("ERR the keys to wait for exceed 256 KiB"));
     }
     ensure_queue_capacity(space, &queues)?;
-    let waiter = Waiter { deadline, queues, stream_ids, call, ..Waiter::default() };
+    let waiter = Waiter { deadline, queues, xread_after_ids, call, ..Waiter::default() };
     enqueue_and_reply(space, name, waiter, reply);
     Ok(())
 }
 
-/// Queues a blocked client so that another client's transaction runs its pop too, or replies null if none will.
-fn join_transaction(
+/// Queues a blocked client's pop to run as part of another client's cross-group transaction. Replies null if there is
+/// no transaction to join.
+fn join_waiter_to_txn(
     space: &mut Keyspace<'_>,
     id: &[u8],
-    txn_join_info: &[u8],
+    join_request: &[u8],
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
     let (name, call) = (waiter_record_name(id), call_of(command));
-    let is_long = id.len() > ID_BYTES_MAX || txn_join_info.len() + call.len() > COMMAND_BYTES_MAX;
-    if is_long || command.is_empty() || space.record(&name).is_some() {
+    let is_long = id.len() > ID_BYTES_MAX || join_request.len() + call.len() > COMMAND_BYTES_MAX;
+    if is_long || command.is_empty() || space.internal_record(&name).is_some() {
         return Err(SYNTAX);
     }
-    match shared_pops::enqueue_to_join_txn(space, &name, txn_join_info, command)? {
+    match shared_pops::enqueue_to_join_txn(space, &name, join_request, command)? {
         Some(queue_id) => {
-            let (queues, txn_join_info) = (vec![queue_id], txn_join_info.to_vec());
-            let joiner =
-                Waiter { deadline: u64::MAX, queues, txn_join_info, call, ..Waiter::default() };
+            let joiner = Waiter {
+                deadline: u64::MAX,
+                queues: vec![queue_id],
+                encoded_join_txn_request: join_request.to_vec(),
+                call,
+                ..Waiter::default()
+            };
             enqueue_and_reply(space, &name, joiner, reply);
         }
         None => reply.null_array(),
@@ -194,8 +200,8 @@ fn renew_wait(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: &mut
 fn enqueue_and_reply(space: &mut Keyspace<'_>, name: &[u8], mut waiter: Waiter, reply: &mut Reply) {
     enqueue(space, name, &mut waiter);
     let now = space.now_ms();
-    let next = next_renewal(now).min(waiter.deadline);
-    // The deadline is in the time of the first key's slot, which may be behind the time of this slot.
+    let next = next_lease_renewal_ms(now).min(waiter.deadline);
+    // `next` may be in the past: the deadline uses the clock of the first key's slot, which may lag this slot's.
     let pause_ms =
         if is_planted(PlantedBug::HeldPopWaits) { next - now } else { next.saturating_sub(now) };
     let pause_ms = pause_ms.min(space.unblocks_in_ms.take().unwrap_or(u64::MAX));
@@ -215,9 +221,9 @@ pub(super) fn serve_waiters(space: &mut Keyspace<'_>) {
 /// Serves the clients blocked on `key` while it has elements. `before`: the keys' memory use when serving began.
 fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, serial: &mut u32) {
     let (queue_id, mut rank) = (queue_id_of(kind, space.scope.database, key), 0);
-    let bytes_max = space.tables().v3_memory_bytes() + STREAM_COPY_BYTES_MAX;
+    let bytes_max = space.tables().v3_memory_bytes() + BLOCKED_XREAD_COPY_BYTES_MAX;
     while (kind != Kind::Stream || space.tables().v3_memory_bytes() < bytes_max)
-        && (space.tables().memory() <= before + SERVE_GROWTH_BYTES_MAX
+        && (space.tables().memory() <= before + UNBLOCKING_MEMORY_BYTES_MAX
             || !space.rules().bounds_serving_waiters())
         && space.collection(key, kind).is_ok_and(|elements| !elements.is_empty())
         && !reservations::is_reserved_exclusively(space, key)
@@ -225,12 +231,12 @@ fn serve_key(space: &mut Keyspace<'_>, kind: Kind, key: &[u8], before: u64, seri
     {
         *serial += 1;
         let ready = DatabaseKey { database: space.scope.database, key };
-        let popped_from = push_back::capture_pop_origin(space, key, queue_id, *serial);
+        let popped_key_state = push_back::capture_popped_key_state(space, key, queue_id, *serial);
         space.in_scope(slot, Scope::default(), |space| {
             let has_ended = waiter.is_none_or(|waiter| {
-                maybe_serve_waiter(space, &name, Waiter { popped_from, ..waiter }, ready)
+                maybe_serve_waiter(space, &name, Waiter { popped_key_state, ..waiter }, ready)
             });
-            // A wait queue in a fully locked slot cannot be changed, so finished waiters keep their positions.
+            // Remove a finished client from the wait queue, unless the queue is read-only because its slot is locked.
             if has_ended && space.tables().serves_slot(Slot::of_key(key)) {
                 dequeue(space, &name, &[queue_id]);
             } else {
@@ -248,13 +254,13 @@ fn maybe_serve_waiter(
     ready: DatabaseKey<'_>,
 ) -> bool {
     let mut reply = space.new_waiter_reply(Vec::new());
-    let tried = match waiter.has_lease(space.tables(), space.slot) {
+    let tried = match waiter.has_valid_lease(space.tables(), space.slot) {
         false => Ok(false),
-        true if waiter.has_joined_transaction() => {
+        true if waiter.has_joined_txn() => {
             shared_pops::serve_or_reply_null(space, name, waiter);
             return true;
         }
-        true if watchers::is_cross_group_waiter(&waiter) => {
+        true if watchers::is_watcher(&waiter) => {
             watchers::wake_watcher(space, name, waiter, ready);
             return false;
         }
@@ -266,7 +272,7 @@ fn maybe_serve_waiter(
             reservations::reserve_key(space, name, LOWEST_PRIORITY, ready, LockMode::Exclusive);
         }
         if tried.is_err() {
-            // Ask the blocked client to renew its wait immediately. The renewal waits for the lock and retries the command.
+            // Serving the blocked client failed, so have it resend its request now, which waits for the lock and retries.
             let token = wakeup_token(name);
             space.state_mut().wakeups.push((token, WaitNotice { token, pause_ms: 0 }.encode()));
         }
@@ -286,13 +292,13 @@ fn retry_waiter(
     attempt: WaitAttempt,
     reply: &mut Reply,
 ) -> Outcome<bool> {
-    space.stream_positions.clone_from(&waiter.stream_ids);
+    space.xread_after_ids.clone_from(&waiter.xread_after_ids);
     let Some(command) = arguments_of(&waiter.call) else { return Ok(false) };
     Ok(try_command(space, &command, attempt, reply)?.is_none())
 }
 
-/// Runs a blocking command, and writes its reply or returns its wait condition. Fails on a lock conflict or lack of
-/// memory: the client's own call is then rolled back and resent, and an already queued client is asked to retry.
+/// Runs a blocking command, and writes its reply or returns what it must wait for. Fails on a lock conflict or lack of
+/// memory. A newly arrived command is then undone and resent; a client that was already blocked is told to retry.
 fn try_command(
     space: &mut Keyspace<'_>,
     command: &[&[u8]],
@@ -300,7 +306,7 @@ fn try_command(
     reply: &mut Reply,
 ) -> Outcome<Option<WaitCondition>> {
     space.wait_attempt = attempt;
-    let Err(failure) = space.call(command, reply) else { return Ok(None) };
+    let Err(failure) = space.run_command(command, reply) else { return Ok(None) };
     reply.truncate(0);
     match failure {
         Failure::WouldBlock(wait) => return Ok(Some(*wait)),
@@ -310,7 +316,7 @@ fn try_command(
         Failure::Locked | Failure::NoMemory(_) => return Err(failure),
         // The gateway continues the wait across groups, so it needs the stream IDs that `$` resolved to.
         Failure::SlotNotServed if space.rules().hands_back_waits() => {
-            reply.error(&signal::slot_elsewhere(&space.stream_positions));
+            reply.error(&signal::slot_elsewhere(&space.xread_after_ids));
         }
         _ => reply.error(failure.message()),
     }

@@ -17,7 +17,7 @@ use crate::calls::wait::queue_id_of;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::state::waiters::{PopOrder, PoppedKeyState, Waiter};
 
-/// The number of pushed-back elements at one end of a list whose original order is preserved.
+/// The most elements that keep their original order when they are pushed back onto one end of a list.
 const ORDERED_PUSH_BACKS_MAX: usize = 1_024;
 
 /// A list element that was pushed back after its client disconnected.
@@ -29,7 +29,11 @@ struct PushedBackElement {
 }
 
 /// Puts back popped elements that never reached their client, once the group no longer stores the pop's reply.
-pub(super) fn push_back(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
+pub(super) fn push_back_popped(
+    space: &mut Keyspace<'_>,
+    command: &[&[u8]],
+    reply: &mut Reply,
+) -> Outcome {
     let call = Call::from_args(space, command);
     match call.id() {
         Some(Id::LPUSH | Id::RPUSH | Id::ZADD) => call.run(space, reply),
@@ -37,26 +41,25 @@ pub(super) fn push_back(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut
     }
 }
 
-/// Undoes a blocked client's completed pop. Returns false and changes nothing if no element was popped, the command ran
-/// under `ONCE`, or the key has since changed its type or group.
+/// Pushes back the elements popped for a blocked client. Returns false and changes nothing if none was popped, the
+/// command was exactly-once (`ONCE`), or the key has since changed its type or moved to another group.
 pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Waiter) -> bool {
-    let Call { scope, args: all, command: Some(command) } = Call::from_args(space, command) else {
-        return false;
-    };
+    let Call { scope, args: all, command } = Call::from_args(space, command);
+    let Some(command) = command else { return false };
     let (args, texts) = (Args { command, all }, reply_strings(&waiter.reply));
     let (key, end, elements) = match (args.id(), &texts[..]) {
         (Id::BLPOP | Id::BRPOP, [key, elements @ ..]) => {
-            (*key, Some(CollectionEnd::from_is_last(args.id() == Id::BRPOP)), elements)
+            (*key, Some(CollectionEnd::last_or_first(args.id() == Id::BRPOP)), elements)
         }
         (Id::BLMPOP, [key, elements @ ..]) => {
             let keys = decimal::read(args[2]).and_then(|it| usize::try_from(it).ok());
             let side = keys.and_then(|keys| args.get(3 + keys));
             let is_right = side.is_some_and(|it| is_arg(it, "RIGHT"));
-            (*key, Some(CollectionEnd::from_is_last(is_right)), elements)
+            (*key, Some(CollectionEnd::last_or_first(is_right)), elements)
         }
         (Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP, [key, pairs @ ..]) => (*key, None, pairs),
         (Id::BLMOVE, [_]) => {
-            (args[1], Some(CollectionEnd::from_is_last(is_arg(args[3], "RIGHT"))), &texts[..])
+            (args[1], Some(CollectionEnd::last_or_first(is_arg(args[3], "RIGHT"))), &texts[..])
         }
         (Id::BRPOPLPUSH, [_]) => (args[1], Some(CollectionEnd::Last), &texts[..]),
         _ => return false,
@@ -64,8 +67,8 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
     let (slot, kind) =
         (Slot::of_key(key), if end.is_some() { Kind::List } else { Kind::SortedSet });
     let queue_id = queue_id_of(kind, scope.database, key);
-    let source = waiter.popped_from.unwrap_or_default();
-    let expiry = if source.queue_id == queue_id { source.expiry } else { 0 };
+    let source = waiter.popped_key_state.unwrap_or_default();
+    let expiry = if source.queue_id == queue_id { source.expiry_before_pop } else { 0 };
     space.has_lock_conflict |=
         args.keys().any(|key| space.tables().is_slot_locked(Slot::of_key(key)))
             || space.in_scope(slot, scope, |space| space.check_key_locks(args).is_err());
@@ -79,8 +82,10 @@ pub(super) fn undo_pop(space: &mut Keyspace<'_>, command: &[&[u8]], waiter: &Wai
                 return true;
             }
             let is_restored = match end {
-                Some(end) => return_to_list(space, key, queue_id, end, elements, source.pop_order),
-                None => return_to_sorted_set(space, key, elements),
+                Some(end) => {
+                    push_back_to_list(space, key, queue_id, end, elements, source.pop_order)
+                }
+                None => push_back_to_sorted_set(space, key, elements),
             };
             if is_new && expiry != 0 {
                 space.set_expiry(key, expiry);
@@ -97,20 +102,20 @@ fn undo_move(space: &mut Keyspace<'_>, args: Args<'_>, elements: &[&[u8]]) -> bo
         _ => return true,
     };
     let mut reply = Reply::default();
-    let outcome = space.call(&[b"LREM", args[2], count, elements[0]], &mut reply);
+    let outcome = space.run_command(&[b"LREM", args[2], count, elements[0]], &mut reply);
     outcome.is_ok() && *reply.bytes_from(0) == *b":1\r\n"
 }
 
 /// Puts popped members back. A member that was added again meanwhile keeps its newer score.
-fn return_to_sorted_set(space: &mut Keyspace<'_>, key: &[u8], pairs: &[&[u8]]) -> bool {
+fn push_back_to_sorted_set(space: &mut Keyspace<'_>, key: &[u8], pairs: &[&[u8]]) -> bool {
     let mut command = vec![b"ZADD", key, b"NX"];
     command.extend(pairs.chunks_exact(2).flat_map(|pair| [pair[1], pair[0]]));
-    space.call(&command, &mut Reply::default()).is_ok()
+    space.run_command(&command, &mut Reply::default()).is_ok()
 }
 
 /// Pushes popped elements back in their original order. Several clients may disconnect at once and return elements in
 /// any order, so a record tracks when each returned element was popped.
-fn return_to_list(
+fn push_back_to_list(
     space: &mut Keyspace<'_>,
     key: &[u8],
     queue_id: u64,
@@ -121,13 +126,12 @@ fn return_to_list(
     let is_last = end == CollectionEnd::Last;
     let name = [&locate_queue(queue_id).1[..], &[u8::from(is_last)]].concat();
     let mut run = pushed_back_elements(space, &name, key, is_last);
-    let earlier = run
-        .iter()
-        .take_while(|it| it.popped_at < popped_at && popped_at < it.pushed_back_at)
-        .count();
+    let precedes =
+        |it: &&PushedBackElement| it.popped_at < popped_at && popped_at < it.pushed_back_at;
+    let earlier = run.iter().take_while(precedes).count();
     let mut command = vec![if is_last { b"RPUSH" } else { &b"LPUSH"[..] }, key];
     command.extend(elements.iter().rev());
-    if space.call(&command, &mut Reply::default()).is_err() {
+    if space.run_command(&command, &mut Reply::default()).is_err() {
         return false;
     }
     if earlier > 0 {
@@ -146,7 +150,7 @@ fn return_to_list(
     let words =
         words.flat_map(|it| it.popped_at.into_iter().chain(it.pushed_back_at).chain([it.hash]));
     let record: Vec<u8> = words.flat_map(u64::to_le_bytes).collect();
-    space.put_record(&name, &record, space.now_ms() + RECORD_TTL_MS);
+    space.put_internal_record(&name, &record, space.now_ms() + RECORD_TTL_MS);
     true
 }
 
@@ -157,7 +161,8 @@ fn pushed_back_elements(
     key: &[u8],
     is_last: bool,
 ) -> Vec<PushedBackElement> {
-    let (Some(record), Ok(list)) = (space.record(name), space.collection(key, Kind::List)) else {
+    let (Some(record), Ok(list)) = (space.internal_record(name), space.collection(key, Kind::List))
+    else {
         return Vec::new();
     };
     let words: Vec<u64> =
@@ -168,7 +173,7 @@ fn pushed_back_elements(
         hash: words[6],
     };
     let run: Vec<PushedBackElement> = words.as_chunks().0.iter().map(read).collect();
-    let ranks = CollectionEnd::from_is_last(is_last).rank_range(run.len(), list.len());
+    let ranks = CollectionEnd::last_or_first(is_last).rank_range(run.len(), list.len());
     let hashes: Vec<u64> =
         list.range_directed(ranks, is_last).map(|it| element_hash(it.value)).collect();
     let is_still_there = |rest: &&[PushedBackElement]| {
@@ -178,11 +183,12 @@ fn pushed_back_elements(
 }
 
 fn element_hash(value: &[u8]) -> u64 {
-    content_hash::of_bytes(0, &value[..value.len().min(HASHED_PREFIX_BYTES)]) ^ value.len() as u64
+    content_hash::of_bytes(0, &value[..value.len().min(ELEMENT_HASH_PREFIX_BYTES)])
+        ^ value.len() as u64
 }
 
 /// The number of leading bytes hashed to identify a list element, which bounds the cost for large elements.
-const HASHED_PREFIX_BYTES: usize = 1_024;
+const ELEMENT_HASH_PREFIX_BYTES: usize = 1_024;
 
 /// Returns the strings and doubles of a reply, in order.
 pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
@@ -195,8 +201,8 @@ pub(super) fn reply_strings(reply: &[u8]) -> Vec<&[u8]> {
     texts
 }
 
-/// Captures a key's state so that a pop can be undone. `serial` numbers the blocked clients that one call serves.
-pub(super) fn capture_pop_origin(
+/// Saves what is needed to undo a pop from `key`. `serial` orders the pops if one command wakes several clients.
+pub(super) fn capture_popped_key_state(
     space: &Keyspace<'_>,
     key: &[u8],
     queue_id: u64,
@@ -204,12 +210,12 @@ pub(super) fn capture_pop_origin(
 ) -> Option<PoppedKeyState> {
     space.rules().returns_elements().then(|| PoppedKeyState {
         queue_id,
-        expiry: space.expiry(key),
+        expiry_before_pop: space.expiry(key),
         pop_order: pop_order(space, serial),
     })
 }
 
 fn pop_order(space: &Keyspace<'_>, serial: u32) -> PopOrder {
     let position = space.log_origin.log_position;
-    [space.now_ms(), position.index.0, u64::from(position.position) << 32 | u64::from(serial)]
+    [space.now_ms(), position.index.0, u64::from(position.within_entry) << 32 | u64::from(serial)]
 }

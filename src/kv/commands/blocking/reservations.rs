@@ -64,14 +64,14 @@ pub(super) fn claim_reserved_keys(
         leases::find_by_owner(space.tables(), key.slot()?, LockKind::Reserved, owner_id(name))
     };
     let (slots, ranks): (Vec<_>, Vec<_>) =
-        keys.into_iter().filter_map(own).map(|it| (it.record_slot, it.age_order)).unzip();
+        keys.into_iter().filter_map(own).map(|it| (it.stored_in_slot, it.age_order)).unzip();
     space.key_usage.lock_requester.priority = ranks.first().copied();
     space.key_usage.is_blocked_client = space.rules().waiter_awaits_one_lock();
     slots
 }
 
 /// Releases the keys in `slots` that are reserved for a blocked client, so that the next clients are served.
-pub(super) fn release(
+pub(super) fn release_reserved_keys(
     space: &mut Keyspace<'_>,
     name: &[u8],
     slots: impl IntoIterator<Item = Slot>,
@@ -89,7 +89,8 @@ pub(super) fn release(
                 continue;
             };
             space.in_scope(slot, Scope::of(database), |space| {
-                // Signal a missing key as a stream, because only clients blocked on streams must be woken by a deletion.
+                // If the key was deleted, treat it as a stream: a deletion wakes only the clients that are blocked on
+                // streams.
                 let kind = space.entry(key).and_then(Entry::kind).unwrap_or(Kind::Stream);
                 space.signal_key_ready(key, kind);
             });

@@ -20,12 +20,12 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_txn::guests::JoinTxnRequest;
 
-use super::push_back::{capture_pop_origin, reply_strings};
+use super::push_back::{capture_popped_key_state, reply_strings};
 use super::reservations::{self, owner_id};
 use super::wait_queues::{
     deliver_reply, dequeue, enqueue_before, ensure_queue_capacity, waiter_at_rank,
 };
-use super::watchers::{is_cross_group_waiter, suspend_watcher};
+use super::watchers::{is_watcher, suspend_watcher};
 use crate::calls::call::Call;
 use crate::calls::failure::SYNTAX;
 use crate::calls::keyspace::DatabaseKey;
@@ -34,32 +34,32 @@ use crate::calls::{Keyspace, Outcome, Reply};
 use crate::planted::{PlantedBug, is_planted};
 use crate::state::waiters::{Waiter, waiter_record_name};
 
-/// The limit on other blocked clients that one transaction serves. The transaction's first attempt assumes that every
-/// pop succeeds, so each failed pop wastes up to this many others.
-const EXTRA_WAITERS_MAX: usize = 128;
+/// The most additional blocked clients that one client's cross-group pop also pops for. Its first attempt assumes that
+/// all pops succeed, so one failed pop can waste the work done for all the others.
+const EXTRA_WAITERS_PER_TXN_MAX: usize = 128;
 
 /// The total reply size at which a transaction stops popping for further blocked clients. It is limited because the
 /// transaction's requests carry the moved elements.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The most keys that a transaction checks for emptiness because blocked clients list them before the popped key. A
-/// single client may exceed this limit.
+/// The most keys that a transaction checks when it pops for several blocked clients: `BLPOP a b` may pop `b` only if
+/// `a` is empty. A single client may exceed this limit.
 const PRECEDING_KEYS_MAX: usize = 256;
 
 /// A blocking command that takes elements from a list or a sorted set.
 struct BlockingPop<'a> {
     kind: Kind,
     database: u8,
-    /// The last key that the command may pop from, and the keys listed before it.
+    /// The last key that the blocked command may pop from. `preceding_keys` has the keys listed before it.
     source: &'a [u8],
     preceding_keys: Vec<&'a [u8]>,
     destination: Option<&'a [u8]>,
 }
 
-/// The progress of a transaction that serves further clients blocked on the key that it popped from.
+/// The state of a transaction that pops for one blocked client, and then for others blocked on the same key.
 struct MultiClientPop<'a> {
     /// The pop of the client that started the transaction.
-    initiator_pop: BlockingPop<'a>,
+    first_client_pop: BlockingPop<'a>,
     /// The keys that the transaction has found to hold nothing to pop.
     empty_keys: BTreeSet<Vec<u8>>,
     /// The lock owner ID of the client that started the transaction.
@@ -68,18 +68,20 @@ struct MultiClientPop<'a> {
     reply_bytes: usize,
 }
 
-/// Queues a client to share another client's transaction, just ahead of its existing queue entry, and returns the
-/// queue's ID. `None` if the key is not reserved for another client, or the existing entry is gone.
+/// Lets a blocked client be served by the transaction of the first client waiting for the key. Adds an entry just ahead
+/// of the client's existing one in the key's wait queue, and returns the queue's ID. `None` if the key is not reserved
+/// for another client, or the existing entry is gone.
 pub(super) fn enqueue_to_join_txn(
     space: &mut Keyspace<'_>,
     name: &[u8],
     join_info: &[u8],
     command: &[&[u8]],
 ) -> Outcome<Option<u64>> {
-    let (JoinTxnRequest { wait_record: (slot, id), .. }, pop) = JoinTxnRequest::read(join_info)
-        .zip(BlockingPop::parse(space, command))
-        .filter(|(_, pop)| pop.preceding_keys.is_empty() && Slot::of_key(pop.source) == space.slot)
-        .ok_or(SYNTAX)?;
+    let (slot, id) = JoinTxnRequest::read(join_info).ok_or(SYNTAX)?.waiter_slot_and_id;
+    let pop = BlockingPop::parse(space, command).ok_or(SYNTAX)?;
+    if !pop.preceding_keys.is_empty() || Slot::of_key(pop.source) != space.slot {
+        return Err(SYNTAX);
+    }
     let (queue_id, watcher) = (pop.queue_id(), waiter_record_name(id));
     let source = DatabaseKey { database: pop.database, key: pop.source };
     if !reservations::is_reserved_exclusively(space, pop.source)
@@ -91,12 +93,12 @@ pub(super) fn enqueue_to_join_txn(
     Ok(enqueue_before(space, name, queue_id, slot, &watcher).then_some(queue_id))
 }
 
-/// Answers a blocked client that still waits to share another client's transaction. Runs its pop if that needs no other
-/// key, and otherwise replies null.
+/// Ends the wait of a blocked client that asked to be served by another client's cross-group pop, but was not. Runs its
+/// pop directly if that needs no other key, and otherwise replies null.
 pub(super) fn serve_or_reply_null(space: &mut Keyspace<'_>, name: &[u8], joiner: Waiter) {
     let command = arguments_of(&joiner.call).unwrap_or_default();
-    let is_alone = JoinTxnRequest::read(&joiner.txn_join_info)
-        .is_some_and(|join_info| join_info.keys_before_ready.is_empty())
+    let is_alone = JoinTxnRequest::read(&joiner.encoded_join_txn_request)
+        .is_some_and(|join_info| join_info.keys_before_ready_key.is_empty())
         && BlockingPop::parse(space, &command).is_some_and(|pop| pop.destination.is_none())
         && !space.tables().is_slot_locked(space.slot);
     let served = is_alone.then(|| run_pop(space, &joiner, &command).ok()).flatten();
@@ -115,22 +117,27 @@ pub(crate) fn pop_and_serve_waiters(
     command: &[&[u8]],
     reply: &mut Reply,
 ) -> Outcome {
-    let (initiator_pop, start) = (BlockingPop::parse(space, command).ok_or(SYNTAX)?, reply.len());
-    space.call(command, reply)?;
-    // When the gateway only predicts the call's requests, on an empty keyspace, there are no blocked clients to serve.
-    if Slot::of_key(initiator_pop.source) != space.slot {
+    let first_client_pop = BlockingPop::parse(space, command).ok_or(SYNTAX)?;
+    let start = reply.len();
+    space.run_command(command, reply)?;
+    // The slots differ in the gateway's dry run on an empty keyspace, where there are no blocked clients to serve.
+    if Slot::of_key(first_client_pop.source) != space.slot {
         return Ok(());
     }
-    reservations::release(space, &waiter_record_name(id), [space.slot]);
-    // Treat the keys that the pop skipped as empty, because querying them again would cost another round trip.
-    let has_passed = !initiator_pop.preceding_keys.is_empty()
-        && reply_strings(&reply.bytes_from(start)).first() == Some(&initiator_pop.source);
-    let passed_keys = initiator_pop.preceding_keys.iter().filter(|_| has_passed);
+    reservations::release_reserved_keys(space, &waiter_record_name(id), [space.slot]);
+    // A pop uses the first non-empty key, so those listed before it are empty. Remembering that saves a round trip.
+    let has_passed = !first_client_pop.preceding_keys.is_empty()
+        && reply_strings(&reply.bytes_from(start)).first() == Some(&first_client_pop.source);
+    let passed_keys = first_client_pop.preceding_keys.iter().filter(|_| has_passed);
     let empty_keys = passed_keys.map(|key| key.to_vec()).collect();
-    let scope = Scope::of(initiator_pop.database);
-    let lock_owner = owner_id(&waiter_record_name(id));
-    let progress =
-        MultiClientPop { initiator_pop, empty_keys, lock_owner, served_count: 0, reply_bytes: 0 };
+    let scope = Scope::of(first_client_pop.database);
+    let progress = MultiClientPop {
+        first_client_pop,
+        empty_keys,
+        lock_owner: owner_id(&waiter_record_name(id)),
+        served_count: 0,
+        reply_bytes: 0,
+    };
     space.in_scope(space.slot, scope, |space| progress.serve_wait_queue(space))
 }
 
@@ -139,14 +146,14 @@ impl MultiClientPop<'_> {
     /// handled when the call ends.
     fn serve_wait_queue(mut self, space: &mut Keyspace<'_>) -> Outcome {
         let (key, queue_id, mut rank) =
-            (self.initiator_pop.source, self.initiator_pop.queue_id(), 0);
-        while self.served_count < EXTRA_WAITERS_MAX
+            (self.first_client_pop.source, self.first_client_pop.queue_id(), 0);
+        while self.served_count < EXTRA_WAITERS_PER_TXN_MAX
             && self.reply_bytes < REPLY_BYTES_MAX
-            && space.collection(key, self.initiator_pop.kind).is_ok_and(|it| !it.is_empty())
+            && space.collection(key, self.first_client_pop.kind).is_ok_and(|it| !it.is_empty())
             && !reservations::is_reserved_exclusively(space, key)
             && let Some((slot, name, waiter)) = waiter_at_rank(space, queue_id, rank)
         {
-            let Some(waiter) = waiter.filter(|it| it.has_lease(space.tables(), slot)) else {
+            let Some(waiter) = waiter.filter(|it| it.has_valid_lease(space.tables(), slot)) else {
                 rank += 1;
                 continue;
             };
@@ -174,41 +181,42 @@ impl MultiClientPop<'_> {
         Ok(())
     }
 
-    /// Serves a blocked client if it has joined this transaction or needs only this key. Returns whether it was served.
+    /// Pops for another blocked client if it joined this transaction or needs only this key. Returns whether it did.
     fn serve_waiter(
         &mut self,
         space: &mut Keyspace<'_>,
         name: &[u8],
         waiter: Waiter,
     ) -> Outcome<bool> {
-        let command = arguments_of(&waiter.call).filter(|_| !is_cross_group_waiter(&waiter));
+        let command = arguments_of(&waiter.call).filter(|_| !is_watcher(&waiter));
         let Some(command) = command.as_deref() else { return Ok(false) };
         let Some(pop) = BlockingPop::parse(space, command) else { return Ok(false) };
-        let join_request = JoinTxnRequest::read(&waiter.txn_join_info);
-        let earlier = join_request.map(|it| it.keys_before_ready).unwrap_or_default();
-        if (pop.source, pop.database) != (self.initiator_pop.source, self.initiator_pop.database)
+        let join_request = JoinTxnRequest::read(&waiter.encoded_join_txn_request);
+        let earlier = join_request.map(|it| it.keys_before_ready_key).unwrap_or_default();
+        if (pop.source, pop.database)
+            != (self.first_client_pop.source, self.first_client_pop.database)
             || !pop.preceding_keys.is_empty()
-            || pop.destination.is_some() && !waiter.has_joined_transaction()
+            || pop.destination.is_some() && !waiter.has_joined_txn()
             || !self.are_empty(space, &earlier)?
         {
             return Ok(false);
         }
         self.served_count += 1;
         let serial = u32::try_from(self.served_count).expect("there are few");
-        let popped_from = capture_pop_origin(space, pop.source, pop.queue_id(), serial);
+        let popped_key_state = capture_popped_key_state(space, pop.source, pop.queue_id(), serial);
         let reply = run_pop(space, &waiter, command)?;
         self.reply_bytes += reply.len();
         if let Some(destination) = pop.destination {
             self.empty_keys.remove(destination);
         }
-        deliver_reply(space, name, Waiter { popped_from, ..waiter }, reply);
+        deliver_reply(space, name, Waiter { popped_key_state, ..waiter }, reply);
         Ok(true)
     }
 
-    /// Returns whether none of `keys` has an element to pop. The transaction locks each key and queries it only once.
+    /// Returns whether none of `keys` has an element to pop. A key found empty stays locked, so it is not rechecked.
     fn are_empty(&mut self, space: &mut Keyspace<'_>, keys: &[&[u8]]) -> Outcome<bool> {
         let filled: &[u8] =
-            if self.initiator_pop.kind == Kind::List { b"+list\r\n" } else { b"+zset\r\n" };
+            if self.first_client_pop.kind == Kind::List { b"+list\r\n" } else { b"+zset\r\n" };
         let is_full = self.empty_keys.len() >= PRECEDING_KEYS_MAX;
         for &key in keys {
             if self.empty_keys.contains(key) || is_planted(PlantedBug::GuestSkipsEarlierKeys) {
@@ -217,8 +225,8 @@ impl MultiClientPop<'_> {
             if is_full {
                 return Ok(false);
             }
-            let mut reply = space.inner_reply(Vec::new());
-            space.call(&[b"TYPE", key], &mut reply)?;
+            let mut reply = space.new_nested_reply(Vec::new());
+            space.run_command(&[b"TYPE", key], &mut reply)?;
             if reply.into_bytes() == filled {
                 return Ok(false);
             }
@@ -228,14 +236,14 @@ impl MultiClientPop<'_> {
     }
 }
 
-/// Runs a blocked client's pop and returns the reply. A client that joined this transaction is queued twice, so its
-/// original wait queue entry is removed too.
+/// Runs a blocked client's pop and returns the reply. A client whose pop runs in another client's transaction has a
+/// second wait queue entry, from when it first blocked, which is removed too.
 fn run_pop(space: &mut Keyspace<'_>, waiter: &Waiter, command: &[&[u8]]) -> Outcome<Vec<u8>> {
     let mut reply = space.new_waiter_reply(Vec::new());
     space.wait_attempt = WaitAttempt::TimedOut;
-    space.call(command, &mut reply)?;
-    if let Some(JoinTxnRequest { wait_record: (slot, id), .. }) =
-        JoinTxnRequest::read(&waiter.txn_join_info)
+    space.run_command(command, &mut reply)?;
+    if let Some(JoinTxnRequest { waiter_slot_and_id: (slot, id), .. }) =
+        JoinTxnRequest::read(&waiter.encoded_join_txn_request)
     {
         space.in_scope(slot, space.scope, |space| {
             dequeue(space, &waiter_record_name(id), &waiter.queues);

@@ -39,11 +39,12 @@ pub(super) fn ensure_queue_capacity(space: &mut Keyspace<'_>, queue_ids: &[u64])
 pub(super) fn enqueue(space: &mut Keyspace<'_>, name: &[u8], waiter: &mut Waiter) {
     let (now, member) = (space.now_ms(), &encode_queue_member(space.slot, name));
     waiter.lease_end = (now + LEASE_MS).min(waiter.deadline);
-    waiter.leader_term = space.tables().context().leader_term_id;
-    space.put_record(name, &waiter.encode(), now + RECORD_TTL_MS);
+    waiter.leader_term = space.tables().log_context().group_and_term_id;
+    space.put_internal_record(name, &waiter.encode(), now + RECORD_TTL_MS);
     for (slot, record) in waiter.queues.iter().copied().map(locate_queue) {
         let expiry = space.tables().now_ms(slot) + RECORD_TTL_MS;
-        let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&record));
+        let mut cursor =
+            space.tables_mut().live_key_cursor(slot, Name::of_internal_record(&record));
         cursor.edit(Kind::SortedSet, |queue| {
             if !queue.contains(member) {
                 let last = queue.len().checked_sub(1).map_or(0.0, |rank| queue.at(rank).score());
@@ -68,8 +69,8 @@ pub(super) fn enqueue_before(
         .and_then(|queue| queue.score(&encode_queue_member(slot, other)));
     let Some(score) = score else { return false };
     let (member, (slot, record)) = (encode_queue_member(space.slot, name), locate_queue(queue_id));
-    let mut cursor = space.tables_mut().live_cursor(slot, Name::of_record(&record));
-    // The queue is a sorted set whose ordinary scores are at least 1 apart, so this score falls between two waiters.
+    let mut cursor = space.tables_mut().live_key_cursor(slot, Name::of_internal_record(&record));
+    // Insert just ahead of `other`: the queue is a sorted set whose scores are normally at least 1 apart.
     cursor.edit(Kind::SortedSet, |queue| queue.set_score(&member, score - 0.5));
     true
 }
@@ -77,42 +78,44 @@ pub(super) fn enqueue_before(
 /// Dequeues a waiter, stores its reply, and queues the reply for sending to its client.
 pub(super) fn deliver_reply(space: &mut Keyspace<'_>, name: &[u8], waiter: Waiter, reply: Vec<u8>) {
     dequeue(space, name, &waiter.queues);
-    let mut waiter = Waiter { queues: Vec::new(), txn_join_info: Vec::new(), reply, ..waiter };
-    space.put_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
+    let mut waiter =
+        Waiter { queues: Vec::new(), encoded_join_txn_request: Vec::new(), reply, ..waiter };
+    space.put_internal_record(name, &waiter.encode(), space.now_ms() + RECORD_TTL_MS);
     let token = wakeup_token(name);
     if space.rules().has_long_values() && waiter.reply.len() > space.limits.inline_reply_bytes_max {
-        // The reply does not fit a frame, so ask the blocked client to renew its wait at once, which fetches the reply.
+        // The reply is too long for the wake-up message. Tell the client to poll again at once, which returns it.
         waiter.reply = WaitNotice { token, pause_ms: 0 }.encode();
     }
     space.state_mut().wakeups.push((token, waiter.reply));
 }
 
-/// Returns the ID of the extra queue that lists all of a slot's cross-group waiters. Locks and wait queues hash keys
-/// differently, so a key's queue cannot be found from its lock.
+/// Returns the ID of a slot's extra queue, which lists the clients that also block on other groups. It is needed since
+/// a lock does not lead to its key's own queue: the two hash keys differently.
 pub(super) fn cross_group_queue_id(slot: Slot) -> u64 {
     slot.number().into()
 }
 
 /// Returns whether any client is blocked on both a key of `slot` and keys of other groups.
 pub(crate) fn has_watchers(tables: &SlotTables, slot: Slot) -> bool {
-    tables.live_entry(slot, Name::of_record(&locate_queue(cross_group_queue_id(slot)).1)).is_some()
+    let (_, name) = locate_queue(cross_group_queue_id(slot));
+    tables.live_entry(slot, Name::of_internal_record(&name)).is_some()
 }
 
 /// Returns the time of the next renewal. All waiters renew at the same moments, so that their renewals share log entries.
-pub(super) const fn next_renewal(now: u64) -> u64 {
+pub(super) const fn next_lease_renewal_ms(now: u64) -> u64 {
     (now + RENEWAL_INTERVAL_MS / 10).next_multiple_of(RENEWAL_INTERVAL_MS)
 }
 
 pub(super) fn remove_waiter(space: &mut Keyspace<'_>, name: &[u8], waiter: &Waiter) {
     dequeue(space, name, &waiter.queues);
-    space.record_cursor(name).remove();
+    space.internal_record_cursor(name).remove();
 }
 
 pub(super) fn dequeue(space: &mut Keyspace<'_>, name: &[u8], queue_ids: &[u64]) {
     let (member, tables) = (encode_queue_member(space.slot, name), space.tables_mut());
     for (slot, record) in queue_ids.iter().copied().map(locate_queue) {
         if tables.serves_slot(slot) {
-            let mut cursor = tables.live_cursor(slot, Name::of_record(&record));
+            let mut cursor = tables.live_key_cursor(slot, Name::of_internal_record(&record));
             cursor.edit(Kind::SortedSet, |queue| queue.remove(&member));
         }
     }
@@ -153,6 +156,6 @@ pub(super) fn find_queue<'a>(space: &'a Keyspace<'_>, queue_id: u64) -> Option<C
 
 pub(super) fn queue_members(tables: &SlotTables, queue_id: u64) -> Option<Collection<'_>> {
     let (slot, name) = locate_queue(queue_id);
-    let record = tables.live_entry(slot, Name::of_record(&name))?;
+    let record = tables.live_entry(slot, Name::of_internal_record(&name))?;
     record.collection().filter(|queue| queue.kind() == Kind::SortedSet)
 }

@@ -1,4 +1,4 @@
-//! A client whose keys are in several groups has a *watcher* in each, which is queued at the keys like any waiter.
+//! Blocking commands on keys of several groups. In each group, a *watcher* holds the client's place in the queues.
 //!
 //! A group never pops for a watcher, since two groups could both do so. Instead it reserves the key when the watcher is
 //! first in the queue, and the client's gateway runs the whole command.
@@ -9,13 +9,13 @@ use sunstar_commands::{Flags, Id};
 use sunstar_store::collection::Kind;
 use sunstar_store::indexes::LockMode;
 use sunstar_txn::encoding::{take_argument, take_word};
-use sunstar_txn::guests::{FIRST_WAITER_PREFIX, JOINABLE_ID_SUFFIX};
-use sunstar_txn::locks::{KEY_READY_PREFIX, LOCKS_COMMAND, WaitNotice};
+use sunstar_txn::guests::{FIRST_IN_QUEUE_REPLY_PREFIX, SHARES_TXN_ID_SUFFIX};
+use sunstar_txn::locks::{KEY_READY_REPLY_PREFIX, LOCKS_COMMAND, WaitNotice};
 
 use super::records::{ID_BYTES_MAX, locate_queue};
 use super::reservations;
 use super::wait_queues::{
-    cross_group_queue_id, enqueue, ensure_queue_capacity, next_renewal, remove_waiter,
+    cross_group_queue_id, enqueue, ensure_queue_capacity, next_lease_renewal_ms, remove_waiter,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED};
@@ -34,11 +34,11 @@ struct BlockedCommand<'a> {
     keys: Vec<&'a [u8]>,
 }
 
-/// Begins or renews the wait, on this group's keys, of a client blocked across groups. Returns the index of the key now
-/// reserved for it, if any.
+/// Queues a blocked client at its keys in this group, or renews that wait; its other keys are in other groups. Returns
+/// the index of a key that is ready and now reserved for the client, if any.
 ///
-/// The final call (`is_last`) waits for locks, because a transaction may have committed a push before the client's timeout.
-pub(crate) fn watch(
+/// The last check (`is_last`) waits for locked keys: their transaction may have committed a push before the timeout.
+pub(crate) fn begin_or_renew_watch(
     space: &mut Keyspace<'_>,
     id: &[u8],
     start_time: u64,
@@ -53,28 +53,29 @@ pub(crate) fn watch(
     let mut queues: Vec<_> = queue_ids.chain(slots.clone().map(cross_group_queue_id)).collect();
     queues.dedup();
     slots.clone().try_for_each(|slot| space.check_slot_served(slot))?;
-    if space.record(&name).is_none() {
+    if space.internal_record(&name).is_none() {
         ensure_queue_capacity(space, &queues)?;
     }
     if space.tables().has_locks() {
-        reservations::release(space, &name, slots);
+        reservations::release_reserved_keys(space, &name, slots);
     }
     let ready = (0..watch.keys.len()).find(|&at| {
         !reservations::is_reserved_exclusively(space, watch.keys[at]) && watch.is_ready(space, at)
     });
     if let Some(at) = ready {
-        watch.reserve(space, &name, at);
+        watch.reserve_awaited_key(space, &name, at);
     } else if is_last {
         watch.check_key_locks(space)?;
     }
     let call = [call_of([LOCKS_COMMAND, &start_time.to_le_bytes()]), call_of(command)].concat();
-    let stops_waiting = ready.is_some_and(|at| watch.stops_waiting_on_reserve(space, at));
+    let stops_waiting = ready.is_some_and(|at| watch.stops_waiting_on_other_keys(space, at));
     let deadline = if stops_waiting { 0 } else { u64::MAX };
     enqueue(space, &name, &mut Waiter { deadline, queues, call, ..Waiter::default() });
     Ok(ready)
 }
 
-/// Tells a client blocked across groups which key is ready, or when to renew. `left_ms`: its remaining timeout.
+/// Replies to a client that is blocked on keys of several groups: either which key is ready, or how long to wait before
+/// asking again. `left_ms` is the client's remaining timeout.
 pub(crate) fn write_watch_reply(
     space: &Keyspace<'_>,
     id: &[u8],
@@ -82,30 +83,32 @@ pub(crate) fn write_watch_reply(
     ready: Option<usize>,
     reply: &mut Reply,
 ) {
-    let pause_ms = left_ms.min(next_renewal(space.now_ms()) - space.now_ms());
+    let pause_ms = left_ms.min(next_lease_renewal_ms(space.now_ms()) - space.now_ms());
     let pause_ms = pause_ms.min(space.unblocks_in_ms.unwrap_or(u64::MAX));
     reply.push_raw(&match ready {
-        Some(position) => key_reserved_notice(space, id, position),
+        Some(position) => encode_key_reserved_notice(space, id, position),
         None => WaitNotice { token: wakeup_token(&waiter_record_name(id)), pause_ms }.encode(),
     });
 }
 
-/// Ends the wait, on this group's keys, of a client blocked across groups, and releases the keys reserved for it.
+/// Removes a client blocked on several groups from this group's wait queues, and frees the keys reserved for it.
 pub(crate) fn unwatch(space: &mut Keyspace<'_>, id: &[u8]) {
     let name = waiter_record_name(id);
     let waiter = Waiter::find(space.tables(), space.slot, &name);
-    let Some(waiter) = waiter.filter(is_cross_group_waiter) else { return };
+    let Some(waiter) = waiter.filter(is_watcher) else { return };
     remove_waiter(space, &name, &waiter);
     if space.tables().has_locks() && !is_planted(PlantedBug::ReservationLeftBehind) {
-        reservations::release(space, &name, waiter.queues.iter().map(|&line| locate_queue(line).0));
+        let slots = waiter.queues.iter().map(|&queue_id| locate_queue(queue_id).0);
+        reservations::release_reserved_keys(space, &name, slots);
     }
 }
 
-pub(super) fn is_cross_group_waiter(waiter: &Waiter) -> bool {
+pub(super) fn is_watcher(waiter: &Waiter) -> bool {
     take_argument(&mut &waiter.call[..]) == Some(LOCKS_COMMAND)
 }
 
-/// Wakes a cross-group waiter at the front of a written key's queue. It stays queued in case its retry finds nothing.
+/// Wakes a client that is blocked on keys in several groups and is first in line for the key just written. The client
+/// keeps its place in line, in case its retry finds nothing.
 pub(super) fn wake_watcher(
     space: &mut Keyspace<'_>,
     name: &[u8],
@@ -121,19 +124,19 @@ pub(super) fn wake_watcher(
     let Some(watch) = BlockedCommand::parse(space, start_time, command) else { return };
     let mut positions = (0..watch.keys.len()).filter(|&at| watch.keys[at] == ready.key);
     let ready_position =
-        positions.find(|&at| watch.awaits_any_entry(at) || watch.is_ready(space, at));
+        positions.find(|&at| watch.has_unresolved_dollar_id(at) || watch.is_ready(space, at));
     let Some(at) = ready_position else { return };
-    watch.reserve(space, name, at);
-    let notice = key_reserved_notice(space, name, at);
+    watch.reserve_awaited_key(space, name, at);
+    let notice = encode_key_reserved_notice(space, name, at);
     space.state_mut().wakeups.push((wakeup_token(name), notice));
-    if watch.stops_waiting_on_reserve(space, at) {
+    if watch.stops_waiting_on_other_keys(space, at) {
         suspend_watcher(space, name, waiter);
     }
 }
 
-/// Stops serving a client blocked across groups. It keeps its positions in the wait queues, but is skipped.
+/// Stops serving a client that is blocked on keys of several groups. It stays in the wait queues, but is skipped.
 pub(super) fn suspend_watcher(space: &mut Keyspace<'_>, name: &[u8], watcher: Waiter) {
-    space.record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..watcher }.encode());
+    space.internal_record_cursor(name).put_keep_ttl(&Waiter { lease_end: 0, ..watcher }.encode());
 }
 
 impl<'a> BlockedCommand<'a> {
@@ -154,26 +157,26 @@ impl<'a> BlockedCommand<'a> {
         !self.call.is_read_only()
     }
 
-    /// Returns whether the client stops waiting on its other keys once key `at` is reserved for it. A pop prefers keys
-    /// listed earlier, so it must stay eligible for those.
-    fn stops_waiting_on_reserve(&self, space: &Keyspace<'_>, at: usize) -> bool {
+    /// Returns whether a blocked client stops waiting on its other keys once its key number `at` is reserved for it. A
+    /// pop must use the first listed key that has an element, so it keeps waiting if keys precede `at`.
+    fn stops_waiting_on_other_keys(&self, space: &Keyspace<'_>, at: usize) -> bool {
         self.consumes() && (at == 0 || self.kind == Kind::Stream || !space.rules().serves_guests())
     }
 
     /// Returns whether the ID for stream `at` is still `$`, because the gateway has not resolved it to an entry ID yet.
-    fn awaits_any_entry(&self, at: usize) -> bool {
+    fn has_unresolved_dollar_id(&self, at: usize) -> bool {
         !self.consumes() && self.call.args[self.call.args.len() - self.keys.len() + at] == b"$"
     }
 
     /// Returns whether key `at` has an element or stream entry for the command.
     fn is_ready(&self, space: &mut Keyspace<'_>, at: usize) -> bool {
         space.in_scope(Slot::of_key(self.keys[at]), self.call.scope, |space| match self.kind {
-            Kind::Stream => self.has_entries(space, at),
+            Kind::Stream => self.is_stream_ready(space, at),
             kind => space.collection(self.keys[at], kind).is_ok_and(|it| !it.is_empty()),
         })
     }
 
-    /// Fails if one of the command's keys is locked. Reservations for clients that blocked later do not count.
+    /// Fails if one of the command's keys is locked, unless it is only reserved for a client that blocked later.
     fn check_key_locks(&self, space: &mut Keyspace<'_>) -> Outcome {
         space.key_usage.lock_requester.priority = Some(self.start);
         self.keys.iter().try_for_each(|key| {
@@ -183,7 +186,7 @@ impl<'a> BlockedCommand<'a> {
         })
     }
 
-    fn reserve(&self, space: &mut Keyspace<'_>, name: &[u8], at: usize) {
+    fn reserve_awaited_key(&self, space: &mut Keyspace<'_>, name: &[u8], at: usize) {
         let key = DatabaseKey { database: self.call.scope.database, key: self.keys[at] };
         reservations::reserve_key(space, name, self.start, key, LockMode::new(!self.consumes()));
         if self.kind != Kind::Stream && space.rules().serves_guests() {
@@ -194,22 +197,26 @@ impl<'a> BlockedCommand<'a> {
         }
     }
 
-    /// Tries the command on one stream and rolls it back. A deleted consumer group also counts as ready.
-    fn has_entries(&self, space: &mut Keyspace<'_>, at: usize) -> bool {
+    /// Returns whether stream `at` can unblock the command: it has entries, or its consumer group was deleted. Finds
+    /// out by running the command and rolling it back.
+    fn is_stream_ready(&self, space: &mut Keyspace<'_>, at: usize) -> bool {
         let (options, streams) =
             self.call.args.split_at(self.call.args.len() - 2 * self.keys.len());
         let args = [options, &[streams[at], streams[self.keys.len() + at]]].concat();
-        let (savepoint, mut reply) = (space.state_mut().savepoint(), space.inner_reply(Vec::new()));
-        let before =
-            (std::mem::take(&mut space.ready_keys), space.adds_data, space.state().lookups.get());
-        (space.wait_attempt, space.stream_positions) = (WaitAttempt::Retry, Vec::new());
+        let (savepoint, mut reply) =
+            (space.state_mut().savepoint(), space.new_nested_reply(Vec::new()));
+        let ready_keys = std::mem::take(&mut space.ready_keys);
+        let adds_data = space.adds_data;
+        let hits_and_misses = space.state().lookup_counts.get();
+        (space.wait_attempt, space.xread_after_ids) = (WaitAttempt::Retry, Vec::new());
         let ready_in_ms = space.unblocks_in_ms.take();
-        let exempt = KeyUsage::new(LockBehavior::Exempt);
-        let (outcome, _) = space.with_key_usage(exempt, |space| space.call(&args, &mut reply));
+        let exempt = KeyUsage::new(LockBehavior::IgnoreLocks);
+        let (outcome, _) =
+            space.with_key_usage(exempt, |space| space.run_command(&args, &mut reply));
         space.state_mut().roll_back(savepoint);
         space.unblocks_in_ms = space.unblocks_in_ms.into_iter().chain(ready_in_ms).min();
-        (space.ready_keys, space.adds_data) = (before.0, before.1);
-        space.state().lookups.set(before.2);
+        (space.ready_keys, space.adds_data) = (ready_keys, adds_data);
+        space.state().lookup_counts.set(hits_and_misses);
         match outcome {
             Err(Failure::WouldBlock(_)) => false,
             Err(Failure::Error(_)) => self.consumes(),
@@ -218,13 +225,13 @@ impl<'a> BlockedCommand<'a> {
     }
 }
 
-pub(super) fn can_join_txn(name: &[u8]) -> bool {
-    name.ends_with(JOINABLE_ID_SUFFIX.as_bytes())
+pub(super) fn waiter_can_join_txn(name: &[u8]) -> bool {
+    name.ends_with(SHARES_TXN_ID_SUFFIX.as_bytes())
 }
 
-/// Encodes the message that tells a client blocked across groups that its key at `position` is reserved for it.
-fn key_reserved_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
-    let can_share = space.rules().serves_guests() && can_join_txn(name);
-    let head = if can_share { FIRST_WAITER_PREFIX } else { KEY_READY_PREFIX };
+/// Encodes the notice to a client blocked on keys of several groups that its key at `position` is reserved for it.
+fn encode_key_reserved_notice(space: &Keyspace<'_>, name: &[u8], position: usize) -> Vec<u8> {
+    let can_share = space.rules().serves_guests() && waiter_can_join_txn(name);
+    let head = if can_share { FIRST_IN_QUEUE_REPLY_PREFIX } else { KEY_READY_REPLY_PREFIX };
     [head, format!("{position}\r\n").as_bytes()].concat()
 }

@@ -7,7 +7,9 @@ use sunstar_base::limits::CALL_REPLY_MAX;
 use sunstar_commands::{Id, cursor};
 use sunstar_store::collection::{Collection, Element, Kind};
 
-use crate::calls::arguments::{abs_usize, is_arg, is_no_values_option, parse_int, parse_signed};
+use crate::calls::arguments::{
+    abs_usize, is_arg, is_novalues_or_noscores, parse_int, parse_signed,
+};
 use crate::calls::failure::{SYNTAX, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
 
@@ -80,7 +82,7 @@ pub(super) fn random_elements(
     }
     let all = space.look_up_collection(args[1], kind)?;
     let ranks = if repeats && !all.is_empty() {
-        work::check_limits(count)?;
+        work::check_work_limits(count)?;
         (0..count).map(|_| space.random_below(all.len())).collect()
     } else {
         sample_ranks(space, count, all.len())?
@@ -90,7 +92,7 @@ pub(super) fn random_elements(
 
 /// Samples up to `count` distinct ranks below `len`, using a partial Fisher-Yates shuffle.
 pub(super) fn sample_ranks(space: &Keyspace<'_>, count: usize, len: usize) -> Outcome<Vec<usize>> {
-    work::check_limits(count.min(len))?;
+    work::check_work_limits(count.min(len))?;
     if count >= len {
         return Ok((0..len).collect());
     }
@@ -116,7 +118,7 @@ pub(super) fn reply_list<'a>(
 ) -> Outcome {
     if !with_values {
         reply.array(count);
-        return elements.try_for_each(|element| reply.checked_bulk(element.name));
+        return elements.try_for_each(|element| reply.bulk_within_size_limit(element.name));
     }
     reply.pair_array(count);
     elements.try_for_each(|element| {
@@ -127,7 +129,7 @@ pub(super) fn reply_list<'a>(
 
 pub(super) fn reply_members(set: &Collection<'_>, reply: &mut Reply) -> Outcome {
     reply.set_header(set.len());
-    set.iter().try_for_each(|member| reply.checked_bulk(member.name))
+    set.iter().try_for_each(|member| reply.bulk_within_size_limit(member.name))
 }
 
 /// Writes a name and its value or score.
@@ -147,7 +149,7 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let mut options = if all.is_empty() { &[] } else { &args[3..] };
     let (mut count, mut pattern, mut names_only) = (10, None, kind == Kind::Set);
     while let Some(word) = options.split_off_first() {
-        if is_no_values_option(word, Some(kind), space.rules())? {
+        if is_novalues_or_noscores(word, Some(kind), space.rules())? {
             names_only = true;
             continue;
         }
@@ -170,16 +172,18 @@ pub(super) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         }
         visited >= count.min(SCAN_COUNT_MAX) || bytes >= SCAN_BYTES_MAX
     });
-    work::check_limits(0)?;
+    work::check_work_limits(0)?;
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
     reply.array(found.len() * if names_only { 1 } else { 2 });
     for element in found {
-        reply.checked_bulk(element.name)?;
+        reply.bulk_within_size_limit(element.name)?;
         match kind {
             _ if names_only => {}
-            Kind::Hash => reply.checked_bulk(element.value)?,
-            Kind::SortedSet => reply.checked_bulk(float::text(element.score()).as_bytes())?,
+            Kind::Hash => reply.bulk_within_size_limit(element.value)?,
+            Kind::SortedSet => {
+                reply.bulk_within_size_limit(float::text(element.score()).as_bytes())?;
+            }
             _ => {}
         }
     }

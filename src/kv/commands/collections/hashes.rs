@@ -98,8 +98,8 @@ fn get_all(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         _ => reply.array(hash.len()),
     }
     hash.iter().try_for_each(|field| match args.id() {
-        Id::HKEYS => reply.checked_bulk(field.name),
-        Id::HVALS => reply.checked_bulk(field.value),
+        Id::HKEYS => reply.bulk_within_size_limit(field.name),
+        Id::HVALS => reply.bulk_within_size_limit(field.value),
         _ => elements::reply_pair(reply, Hash, field),
     })
 }

@@ -6,7 +6,7 @@ use sunstar_store::collection::Kind::List;
 
 use super::{elements, pops};
 use crate::calls::arguments::{
-    CollectionEnd, abs_usize, at_least, indexes_to_ranks, is_arg, parse_int, parse_signed,
+    CollectionEnd, abs_usize, indexes_to_ranks, is_arg, parse_at_least, parse_int, parse_signed,
 };
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
@@ -52,7 +52,7 @@ fn lrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let list = space.look_up_collection(args[1], List)?;
     let ranks = indexes_to_ranks(start, stop, list.len());
     reply.array(ranks.len());
-    list.range(ranks).try_for_each(|element| reply.checked_bulk(element.value))
+    list.range(ranks).try_for_each(|element| reply.bulk_within_size_limit(element.value))
 }
 
 fn lindex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -134,10 +134,10 @@ fn lpos(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
                     (rank.checked_sub(1).ok_or(RANK_ZERO_ERROR)?, reverse);
             }
             [word, value] if is_arg(word, "COUNT") => {
-                count = Some(at_least(0, value, "ERR COUNT can't be negative")?);
+                count = Some(parse_at_least(0, value, "ERR COUNT can't be negative")?);
             }
             [word, value] if is_arg(word, "MAXLEN") => {
-                search.comparisons_max = at_least(0, value, "ERR MAXLEN can't be negative")?;
+                search.comparisons_max = parse_at_least(0, value, "ERR MAXLEN can't be negative")?;
             }
             _ => return Err(SYNTAX),
         }
@@ -170,7 +170,7 @@ impl ListSearch {
         let compared = if self.comparisons_max == 0 { len } else { self.comparisons_max };
         for (step, element) in list.range_directed(0..len, self.reverse).take(compared).enumerate()
         {
-            work::check_limits(found.len() + step / work::LIST_SEARCH_COST_DIVISOR)?;
+            work::check_work_limits(found.len() + step / work::LIST_SEARCH_COST_DIVISOR)?;
             if element.value != value {
                 continue;
             }

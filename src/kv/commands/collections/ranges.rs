@@ -195,7 +195,7 @@ impl<'a> RangeBound<'a> {
             Self::Unbounded(end) => end.rank_range(0, set.len()).start,
             Self::Score(score, false) => set.count_below_score(score),
             Self::Score(score, true) => set.count_up_to_score(score),
-            // The search compares only names, so it also works when scores differ but ascend with the names.
+            // Binary search by member name. Scores may differ, as long as they sort the members in name order.
             Self::Lex(name, is_after) => {
                 let mut open = 0..set.len();
                 while !open.is_empty() {

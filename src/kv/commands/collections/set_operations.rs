@@ -9,7 +9,7 @@ use sunstar_store::collection::Kind::{self, Set, SortedSet};
 use sunstar_store::collection::{Collection, Element};
 
 use super::elements;
-use crate::calls::arguments::{NO_KEYS_ERROR, abs_usize, at_least, is_arg, parse_int};
+use crate::calls::arguments::{NO_KEYS_ERROR, abs_usize, is_arg, parse_at_least, parse_int};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, float, work};
@@ -29,7 +29,7 @@ enum OutputMode {
 }
 
 struct WeightedSet<'a> {
-    /// The source's members. Repeats of a key share them, because a small set of integers is unpacked into a copy.
+    /// The members of one input set. Shared if its key is named twice, to avoid unpacking an integer set again.
     members: Rc<Collection<'a>>,
     weight: f64,
 }
@@ -56,7 +56,7 @@ pub(super) fn evaluate(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         _ => query.intersect_or_diff(space, &mut result)?,
     };
     if query.output == OutputMode::Members {
-        let result_cost = to_usize(result.memory_cost().under(space.rules()));
+        let result_cost = to_usize(result.memory_cost().bytes_for(space.rules()));
         space.check_working_memory(result_cost + result.size())?;
     }
     match (query.output, query.collection_kind) {
@@ -98,7 +98,7 @@ impl<'a> SetOperation<'a> {
     fn parse(space: &'a Keyspace<'_>, args: Args<'_>) -> Outcome<Self> {
         let mut query = Self::for_command(args.id());
         let mut words = &args[1 + usize::from(query.output == OutputMode::Stored)..];
-        let count = query.take_key_count(args.command.name, &mut words)?;
+        let count = query.parse_numkeys(args.command.name, &mut words)?;
         let (keys, options) = words.split_at_checked(count).ok_or(match query.collection_kind {
             Set => static_error("ERR Number of keys can't be greater than number of args"),
             _ => SYNTAX,
@@ -114,7 +114,7 @@ impl<'a> SetOperation<'a> {
             let members = Rc::clone(known.entry(key).or_insert_with(|| Rc::new(members)));
             query.sources.push(WeightedSet { members, weight: 1.0 });
             if space.rules().bounds_repeated_arguments() {
-                work::check_limits(0)?;
+                work::check_work_limits(0)?;
             }
         }
         query.parse_options(options, space.rules())?;
@@ -127,13 +127,13 @@ impl<'a> SetOperation<'a> {
         Ok(query)
     }
 
-    fn take_key_count(&self, name: &str, words: &mut &[&[u8]]) -> Outcome<usize> {
+    fn parse_numkeys(&self, name: &str, words: &mut &[&[u8]]) -> Outcome<usize> {
         if self.collection_kind == Set && self.output != OutputMode::Count {
             return Ok(words.len());
         }
         let count = words.split_off_first().expect("the arity is checked");
         if self.collection_kind == Set {
-            return at_least(1, count, NO_KEYS_ERROR);
+            return parse_at_least(1, count, NO_KEYS_ERROR);
         }
         Some(parse_int(count)?).filter(|&count| count > 0).map(abs_usize).ok_or_else(|| {
             owned_error(format!("ERR at least 1 input key is needed for '{name}' command"))
@@ -164,7 +164,7 @@ impl<'a> SetOperation<'a> {
                 self.with_scores = true;
             } else if is_arg(word, "LIMIT") && self.output == OutputMode::Count {
                 self.limit =
-                    at_least(0, words.next().ok_or(SYNTAX)?, "ERR LIMIT can't be negative")?;
+                    parse_at_least(0, words.next().ok_or(SYNTAX)?, "ERR LIMIT can't be negative")?;
             } else {
                 return Err(SYNTAX);
             }
@@ -173,7 +173,7 @@ impl<'a> SetOperation<'a> {
     }
 
     fn union(&self, space: &Keyspace<'_>, result: &mut Collection<'_>) -> Outcome<usize> {
-        work::check_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
+        work::check_work_limits(self.sources.iter().map(|source| source.members.len()).sum())?;
         work::check_byte_limit(self.sources.iter().map(|source| source.members.size()).sum())?;
         for source in &self.sources {
             for member in source.members.iter() {
@@ -204,7 +204,7 @@ impl<'a> SetOperation<'a> {
             let score = others.iter().try_fold(first_score, |score, other| {
                 lookups += 1;
                 // The error can be dropped: if the work budget is spent, the check after the fold fails too.
-                work::check_limits(0).ok()?;
+                work::check_work_limits(0).ok()?;
                 let element = other.members.get(name).map(|value| Element { name, value });
                 let found = element.map(|it| self.weighted_score(other, it));
                 match self.operator {
@@ -213,7 +213,7 @@ impl<'a> SetOperation<'a> {
                 }
             });
             // Count four lookups as one element against the work limits, since a lookup is cheaper than an insertion.
-            work::check_limits(lookups / 4)?;
+            work::check_work_limits(lookups / 4)?;
             let Some(score) = score else { continue };
             count += 1;
             if self.output != OutputMode::Count {

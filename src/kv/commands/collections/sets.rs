@@ -62,7 +62,7 @@ fn spop(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     } else if ranks.is_empty() {
         reply.null();
     }
-    ranks.iter().try_for_each(|&rank| reply.checked_bulk(set.at(rank).name))?;
+    ranks.iter().try_for_each(|&rank| reply.bulk_within_size_limit(set.at(rank).name))?;
     ranks.sort_unstable();
     space.modify_collection(args[1], Set, |set| {
         ranks.iter().rev().for_each(|&at| set.remove_range(at..at + 1));

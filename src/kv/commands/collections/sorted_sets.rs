@@ -123,10 +123,9 @@ impl ZaddOptions {
             return Ok(None);
         }
         if new.is_nan() {
-            Err(static_error("ERR resulting score is not a number (NaN)"))
-        } else {
-            Ok(Some(new))
+            return Err(static_error("ERR resulting score is not a number (NaN)"));
         }
+        Ok(Some(new))
     }
 }
 

@@ -6,7 +6,7 @@ use sunstar_commands::{Command, Id};
 use super::replies::{parse_bulk, parse_int, skip_line};
 use super::requests::{Response, request_from_slot};
 use crate::calls::arguments::is_arg;
-use crate::calls::failure::{MALFORMED, SYNTAX, static_limit};
+use crate::calls::failure::{MALFORMED, SYNTAX, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::keyspace::{self, slots};
 
@@ -18,7 +18,7 @@ pub(crate) fn handle_keyspace_call(
 ) -> Outcome {
     let all = &args.all[1..];
     let command = Command::named(all[0]).filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
-    // For compatibility, the arguments of a flush from a script are not validated.
+    // Validate the arguments of `FLUSHALL` and `FLUSHDB`, except from a script, which is exempt for compatibility.
     let is_checked = matches!(command.id, Id::FLUSHALL | Id::FLUSHDB) && space.slot_range.is_none();
     match all {
         [_, _, _, ..] if is_checked => Err(SYNTAX),
@@ -33,20 +33,21 @@ pub(crate) fn run_keyspace_command(
     args: Args<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let spans_groups = space.remote_calls.is_some() && space.slot_range.is_none();
+    let spans_groups = space.cross_slot_requests.is_some() && space.slot_range.is_none();
     if spans_groups && keyspace::handler(args.id()).is_some() {
-        run_on_all_ranges(space, args, reply)
+        run_on_all_slot_ranges(space, args, reply)
     } else {
         keyspace::run_command(space, args, reply)
     }
 }
 
 #[cold]
-fn run_on_all_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let remote = space.remote_calls.as_mut().expect("only a transaction across groups comes here");
+fn run_on_all_slot_ranges(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+    let remote =
+        space.cross_slot_requests.as_mut().expect("only a transaction across groups comes here");
     let Some(ranges) = remote.slot_ranges.clone() else {
         remote.needs_slot_ranges = true;
-        return Err(static_limit("ERR no client is told this"));
+        return Err(static_limit_error("ERR no client is told this"));
     };
     if args.id() == Id::SCAN {
         let cursor = u16::try_from(slots::parse_cursor(args[1])?).ok().and_then(Slot::new);
@@ -91,7 +92,7 @@ fn run_range(space: &mut Keyspace<'_>, first: Slot, args: Args<'_>) -> Outcome<R
     if first != space.slot {
         return request_from_slot(space, first, &[&[&b"KEYSPACE"[..]], args.all].concat());
     }
-    let mut reply = space.inner_reply(Vec::new());
+    let mut reply = space.new_nested_reply(Vec::new());
     space.slot_range = Some(first..=first);
     let outcome = keyspace::run_command(space, args, &mut reply);
     space.slot_range = None;

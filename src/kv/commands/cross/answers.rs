@@ -24,7 +24,7 @@ pub(crate) fn write_commit_header(
     reply.len()
 }
 
-/// Rejects a coordinator's request with `answer` (`Busy` or `Draining`), followed by the lock to wait for.
+/// Replies `Busy` or `Draining` (`answer`) to a transaction's coordinator, and names the lock that it must wait for.
 pub(crate) fn reject(
     space: &Keyspace<'_>,
     answer: &Answer<'_>,

@@ -1,4 +1,4 @@
-//! Copies a whole value and its TTL between slots, in a call that a transaction's primary slot runs.
+//! Copies a value and its TTL to a key in another slot, as part of a cross-group transaction.
 //!
 //! Each group has its own clock. If the clocks agree, a key or hash field keeps its exact expiry time, as in Redis.
 //! Otherwise it keeps its remaining TTL.
@@ -15,16 +15,16 @@ use crate::calls::arguments::is_arg;
 use crate::calls::failure::static_error;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
-/// The latest expiry that is transferred. A later one might overflow when converted to another slot's time.
+/// The largest expiry time copied between slots. Slots' clocks differ, and converting a larger one could overflow.
 const EXPIRY_MS_MAX: i64 = i64::MAX - (1 << 48);
 
-/// The tolerated clock difference between two slots, which are queried at different moments: `CLOCK_TOLERANCE_MS`, plus one
-/// millisecond per `TRANSFER_BYTES_PER_MS` of the value.
+/// How far the clocks of a copy's source and destination may seem to differ, as they are read at different moments:
+/// `CLOCK_TOLERANCE_MS`, plus one millisecond for every `TRANSFER_BYTES_PER_MS` bytes of the value.
 const CLOCK_TOLERANCE_MS: i64 = 1_000;
 const TRANSFER_BYTES_PER_MS: usize = 4 << 10;
 
-/// A key that moves between slots with different clocks may lose at most its TTL divided by this.
-const TTL_LOSS_DIVISOR: i64 = 32;
+/// Clock differences between groups may shorten a moved key's TTL by at most 1/N, where N is this value.
+const TOLERATED_TTL_LOSS_DIVISOR: i64 = 32;
 
 pub(super) struct DumpedValue {
     /// The value as `DUMP` returns it.
@@ -90,7 +90,7 @@ pub(super) fn fetch_dump(
     let ttl_ms = if space.rules().moves_lifetimes() { fetch_ttl(space, key)? } else { None };
     let has_deadlines =
         response.as_ref().and_then(|it| parse_bulk(&it.0)).is_some_and(payload::has_field_ttls);
-    let sent_at = if has_deadlines { fetch_slot_clock(space, key)? } else { None };
+    let sent_at = if has_deadlines { fetch_time_in_key_slot(space, key)? } else { None };
     Ok(response.map(|(dumped, expires_at)| {
         let expires_at = parse_int(&expires_at).clamp(0, EXPIRY_MS_MAX);
         let ttl_ms = ttl_ms.filter(|&it| it > 0 && expires_at < EXPIRY_MS_MAX);
@@ -114,7 +114,8 @@ pub(super) fn store_dumped_value(
     let Some(wanted) = *ttl_ms else { return Ok(()) };
     let tolerance_ms = CLOCK_TOLERANCE_MS
         + i64::try_from(payload.len() / TRANSFER_BYTES_PER_MS).expect("it is in memory");
-    let right = wanted - tolerance_ms.min(wanted / TTL_LOSS_DIVISOR)..=wanted + tolerance_ms;
+    let right =
+        wanted - tolerance_ms.min(wanted / TOLERATED_TTL_LOSS_DIVISOR)..=wanted + tolerance_ms;
     let text = Decimal::new(wanted);
     match fetch_ttl(space, key)? {
         Some(..0) => {
@@ -132,14 +133,16 @@ fn fetch_ttl(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
     Ok(run_in_key_slot(space, &[b"PTTL", key])?.as_deref().map(parse_int))
 }
 
-/// Re-encodes a `DUMP` payload with its field deadlines shifted to the clock of `key`'s slot; `None` if the clocks agree.
+/// Shifts the field expiry times in a hash's `DUMP` payload from the source slot's clock to that of `key`'s slot.
+/// Returns `None` if the clocks agree.
 fn shift_field_expiries(
     space: &mut Keyspace<'_>,
     key: &[u8],
     bytes: &[u8],
     sent_at: i64,
 ) -> Outcome<Option<Vec<u8>>> {
-    let Some(unix_ms) = fetch_slot_clock(space, key)?.filter(|&unix_ms| unix_ms != sent_at) else {
+    let Some(unix_ms) = fetch_time_in_key_slot(space, key)?.filter(|&unix_ms| unix_ms != sent_at)
+    else {
         return Ok(None);
     };
     space.check_working_memory(4 * bytes.len())?;
@@ -150,6 +153,6 @@ fn shift_field_expiries(
     Ok(Some(payload::dump_collection(&hash)))
 }
 
-fn fetch_slot_clock(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
+fn fetch_time_in_key_slot(space: &mut Keyspace<'_>, key: &[u8]) -> Outcome<Option<i64>> {
     Ok(run_in_key_slot(space, &[b"CLOCK", key])?.as_deref().map(parse_int))
 }

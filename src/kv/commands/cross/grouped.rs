@@ -1,8 +1,9 @@
-//! Runs a *grouped* transaction step, which covers a whole group: each request in its keys' slot, a script in all slots.
+//! Runs one group's part of a cross-group transaction in a single step. Each command runs in the slot of its keys, and
+//! a script may use all of the group's slots.
 //!
-//! A script runs once. Only its writes are prepared, so the commit needs neither the interpreter nor the source. The
-//! step is aborted if the writes cannot replace the script, if it runs long, or if it needs another group. The gateway
-//! then runs it instead.
+//! A script runs once, and its writes are stored for the commit, which then needs neither the interpreter nor the
+//! source. The step is aborted if replaying those writes would not equal the script, if the script runs long, or if it
+//! needs another group. The gateway then runs the script itself.
 
 use sunstar_base::Slot;
 use sunstar_base::call::call_of;
@@ -11,8 +12,8 @@ use sunstar_commands::Id;
 use sunstar_commands::script_notes::MONITOR_FLAG;
 use sunstar_meter as meter;
 
-use super::prepared::{ExecutionContext, RNG_BITS_PER_REQUEST, WriteSet};
-use super::requests::request_keeping_errors;
+use super::prepared::{ExecutionContext, LOG2_RNG_DRAWS_PER_REQUEST, WriteSet};
+use super::requests::request_allowing_error_reply;
 use super::split::is_nonlocal_sort;
 use crate::calls::call::Call;
 use crate::calls::failure::Failure;
@@ -24,24 +25,25 @@ use crate::planted::{PlantedBug, is_planted};
 /// and a short request can make either large.
 pub(super) const PREPARE_BYTES_MAX: usize = 1 << 20;
 
-/// Preparing a transaction in one group may take the usual instruction limit divided by this. A longer run would
-/// outlast the transaction's lease and repeat on every replica, whereas a trial run at the gateway runs once and can be
-/// killed.
-const STEP_WORK_LIMIT_DIVISOR: u64 = 16;
+/// A transaction's prepare in one group gets 1/N of the usual instruction limit. A longer prepare would outlast the
+/// lease on its locks, and load every replica. Long transactions are better run at the gateway, on copies of their
+/// keys, where they run only once and can be killed.
+const PREPARE_WORK_LIMIT_DIVISOR: u64 = 16;
 
 /// Runs `step` with access to all slots of the group. If `prepares`, its writes are recorded for a later commit.
-pub(crate) fn run_step<T>(
+pub(crate) fn run_on_all_slots<T>(
     space: &mut Keyspace<'_>,
     prepares: bool,
     step: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
     let dispatcher = std::mem::replace(&mut space.dispatcher, dispatch);
-    let group_step = GroupTxnStep { writes: prepares.then(Vec::new), ..GroupTxnStep::default() };
+    let encoded_writes = prepares.then(Vec::new);
+    let group_step = GroupTxnStep { encoded_writes, ..GroupTxnStep::default() };
     space.key_usage.group_txn_step = Some(Box::new(group_step));
-    // The gateway's dry run, which only predicts the requests, keeps its own smaller instruction limit.
-    if !space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
-        let work_max = space.work_max() / STEP_WORK_LIMIT_DIVISOR;
-        work::start_meter(work_max, work::meter_policy(space.rules()));
+    // Set the step's instruction limit, except in the gateway's dry run, which already has a smaller one.
+    if !space.cross_slot_requests.as_ref().is_some_and(|remote| remote.is_dry_run) {
+        let work_max = space.work_max() / PREPARE_WORK_LIMIT_DIVISOR;
+        work::start_meter(work_max, work::command_work_limits(space.rules()));
     }
     let result = step(space);
     if meter::is_over_limit() {
@@ -52,10 +54,10 @@ pub(crate) fn run_step<T>(
     result
 }
 
-/// Aborts preparing a transaction for a whole group at once, because the replies exceed [`PREPARE_BYTES_MAX`].
+/// Gives up preparing all of a group's slots with one request, because the replies exceed [`PREPARE_BYTES_MAX`].
 pub(super) fn refuse_large_reply(space: &mut Keyspace<'_>) -> Failure {
     let is_reported = space.rules().reports_large_replies();
-    space.key_usage.group_txn_step.iter_mut().for_each(|it| it.has_large_reply = is_reported);
+    space.key_usage.group_txn_step.iter_mut().for_each(|it| it.is_reply_too_large = is_reported);
     space.abort_group_txn_step()
 }
 
@@ -74,7 +76,7 @@ pub(super) fn run_request(
         return Err(space.abort_group_txn_step());
     };
     space.in_scope(slot, space.scope, |space| {
-        let ordinal = begin_command(space);
+        let ordinal = begin_next_txn_command(space);
         call.run(space, reply)?;
         match call.id() {
             Some(id) if is_script(id) || call.is_read_only() => Ok(()),
@@ -89,7 +91,7 @@ pub(super) const fn is_script(id: Id) -> bool {
 
 /// Runs a command with the call's original dispatcher.
 fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    (space.base_dispatcher)(space, args, reply)
+    (space.original_dispatcher)(space, args, reply)
 }
 
 fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -97,7 +99,7 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         run_for_script(space, args, reply)
     } else if !is_script(args.id()) || !args.command.arity_ok(args.len()) {
         run_command(space, args, reply)
-    } else if space.remote_calls.is_some() {
+    } else if space.cross_slot_requests.is_some() {
         send_script_to_group(space, args, reply)
     } else if args.keys().all(|key| space.tables().serves_slot(Slot::of_key(key))) {
         space.scope.is_across = true;
@@ -107,10 +109,11 @@ fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     }
 }
 
-/// Sends a script to the group that has its keys. Aborts under `MONITOR`, whose output would be out of order.
+/// Forwards a transaction's script to the group that owns its keys. Aborts this attempt if `MONITOR` is on, because the
+/// script's commands would be shown out of order.
 fn send_script_to_group(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let delegates =
-        space.remote_calls.as_ref().and_then(|remote| remote.prepare_record_slots.as_ref());
+        space.cross_slot_requests.as_ref().and_then(|remote| remote.prepare_record_slots.as_ref());
     let delegate_of = |slot| delegates.and_then(|it| it.delegate_of(slot));
     let mut slots = args.keys().map(Slot::of_key);
     let slot = slots.next().filter(|&first| slots.all(|it| delegate_of(it) == delegate_of(first)));
@@ -118,7 +121,7 @@ fn send_script_to_group(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
     let Some(slot) = slot.filter(|_| !is_monitored) else {
         return Err(space.abort_group_txn_step());
     };
-    match request_keeping_errors(space, slot, args.all)? {
+    match request_allowing_error_reply(space, slot, args.all)? {
         Some(response) => reply.push_raw(&response),
         None => reply.null(),
     }
@@ -128,8 +131,8 @@ fn send_script_to_group(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Re
 fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
         Id::TIME => {
-            // Rerun the script if its keys are locked later than this `TIME`, so that successive scripts on a key never
-            // see time go backwards.
+            // Let the `TIME` reply expire like a key, so the script reruns if it gets its locks only later. Otherwise
+            // it could see an earlier time than the previous script on the same key.
             let end = space.unix_ms() + 1;
             space.key_usage.nearest_expiries.update(|(last, next)| (last, next.min(end)));
             run_command(space, args, reply)
@@ -139,30 +142,28 @@ fn run_for_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         }
         id if id.is_keyed() || matches!(id, Id::CALL_MEMORY | Id::CALL_OBJECT) => {
             if is_nonlocal_sort(space, args) {
-                Err(space.abort_group_txn_step())
-            } else {
-                run_key_command(space, args, reply)
+                return Err(space.abort_group_txn_step());
             }
+            run_key_command(space, args, reply)
         }
-        // Leave the script to the gateway: `PUBLISH` would be reordered across groups, and keyspace-wide commands need
-        // all groups.
+        // Give up, so that the gateway runs the script instead. Run here, `PUBLISH` would be reordered across groups,
+        // and a keyspace-wide command would miss the other groups' keys.
         _ => Err(space.abort_group_txn_step()),
     }
 }
 
 fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let ordinal = begin_command(space);
+    let ordinal = begin_next_txn_command(space);
     if args.command.is_read() {
         let outcome = run_command(space, args, reply);
         return outcome.map_err(|it| {
             if matches!(it, Failure::SlotNotServed) { space.abort_group_txn_step() } else { it }
         });
     }
-    // A backup commits a transaction separately in each slot, so each write must stay within one slot.
+    // Each write must stay within one slot, because a backup applies a transaction's prepared writes slot by slot.
     let mut slots = args.keys().map(Slot::of_key);
-    let slot = slots
-        .next()
-        .filter(|&first| space.tables().serves_slot(first) && slots.all(|it| it == first));
+    let first = slots.next();
+    let slot = first.filter(|&slot| space.tables().serves_slot(slot) && slots.all(|it| it == slot));
     let Some(slot) = slot else { return Err(space.abort_group_txn_step()) };
     let scope = Scope::of(space.scope.database);
     space.in_scope(slot, scope, |space| {
@@ -172,7 +173,7 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         space.is_in_script = true;
         outcome?;
         let prepares =
-            space.key_usage.group_txn_step.as_ref().is_some_and(|it| it.writes.is_some());
+            space.key_usage.group_txn_step.as_ref().is_some_and(|it| it.encoded_writes.is_some());
         if !prepares || is_planted(PlantedBug::ScriptWritesNotPrepared) {
             return Ok(());
         }
@@ -180,23 +181,23 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     })
 }
 
-/// Numbers the transaction's next command, selects its own range of random numbers, and returns the command's number.
-fn begin_command(space: &mut Keyspace<'_>) -> u32 {
+/// Numbers the transaction's next command and returns the number. Moves the RNG to a range unique to that command.
+fn begin_next_txn_command(space: &mut Keyspace<'_>) -> u32 {
     let grouped = space.key_usage.group_txn_step.as_mut().expect("the step is grouped");
     grouped.command_count += 1;
     let ordinal = grouped.command_count;
-    space.set_rng_position(u64::from(ordinal) << RNG_BITS_PER_REQUEST);
+    space.set_random_numbers_drawn(u64::from(ordinal) << LOG2_RNG_DRAWS_PER_REQUEST);
     ordinal
 }
 
 /// Appends a write that has just run in the current slot to the transaction's prepare record.
 fn record_write(space: &mut Keyspace<'_>, ordinal: u32, write: &[u8]) -> Outcome {
-    let (slot, context) = (space.slot, ExecutionContext::capture(space));
+    let (slot, context) = (space.slot, ExecutionContext::from_keyspace(space));
     let group_step = space.key_usage.group_txn_step.as_mut();
-    let Some(parts) = group_step.and_then(|it| it.writes.as_mut()) else { return Ok(()) };
+    let Some(parts) = group_step.and_then(|it| it.encoded_writes.as_mut()) else { return Ok(()) };
     if parts.len() + write.len() > PREPARE_BYTES_MAX {
         return Err(space.abort_group_txn_step());
     }
-    WriteSet::encode_single(slot, context, ordinal, write, parts);
+    WriteSet::encode_single_write(slot, context, ordinal, write, parts);
     Ok(())
 }

@@ -23,10 +23,10 @@ pub(crate) fn run_in_one_group(
     let call = Call::from_args(space, call);
     if is_local_flush(space, call) {
         write_commit_header(space, Vec::new(), reply);
-        return participant::flush_without_limits(space, call, reply);
+        return participant::run_unmetered_flush_command(space, call, reply);
     }
     let savepoint = space.state_mut().savepoint();
-    if try_locally(space, call, reply)? {
+    if try_in_one_group(space, call, reply)? {
         space.roll_back(savepoint);
     } else if space.has_used_other_slots.get() {
         reply.set_first_byte(STRAYED);
@@ -44,19 +44,19 @@ fn is_local_flush(space: &Keyspace<'_>, call: Call<'_>) -> bool {
         && !space.tables().has_locks()
 }
 
-/// Returns whether a call should wait for a conflicting lock. Falling back to a cross-group transaction would only take
-/// more locks, and force further calls to fall back.
+/// Returns whether a call that hit a lock should wait instead of being retried with two-phase commit. That retry would
+/// take more locks, which further calls would hit in turn.
 fn waits_for_lock(space: &Keyspace<'_>) -> bool {
     let tables = space.tables();
-    // Reads are not logged, so their behaviour need not depend on the cluster version.
+    // A read is never replayed from the log, so it may wait for the lock under any cluster version.
     (space.may_queue_for_lock()
         || !space.is_in_log_entry() && tables.owns_all_slots() && tables.has_locked_slots())
-        && tables.accessible_locked_slot().is_none()
+        && tables.slot_locked_by_caller().is_none()
 }
 
 /// Tries to run a call within this group alone. Returns whether it needs a cross-group transaction instead, in which
 /// case the caller must undo its writes.
-pub(crate) fn try_locally(
+pub(crate) fn try_in_one_group(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
     reply: &mut Reply,

@@ -13,7 +13,7 @@ use sunstar_store::table::{Entry, Location, Name};
 use sunstar_txn::Answer;
 use sunstar_txn::dating::ValidityWindow;
 use sunstar_txn::encoding::take_argument;
-use sunstar_txn::envelope::strip_age_prefix;
+use sunstar_txn::envelope::strip_cross_age_prefix;
 
 use super::answers::write_answer;
 use crate::calls::call::Call;
@@ -40,23 +40,24 @@ pub(crate) fn read_with_version_hash(
     call.scope.is_across = true;
     let mut validity = ValidityWindow::default();
     let stamp = space.in_scope(space.slot, call.scope, |space| {
-        let counters = [space.log_origin.group.0.into(), space.tables().last_bulk_removal()];
+        let counters =
+            [space.log_origin.group.0.into(), space.tables().last_bulk_removal_version()];
         let first = content_hash::of_counters(space.rules(), counters);
         if call.id() == Some(Id::CALL_COUNTSLOTS) {
-            return Ok(slots_version_hash(space, first));
+            return Ok(key_set_checksum(space, first));
         }
         call.keys().try_fold(first, |stamp, key| {
             space.check_key(key)?;
-            // The check continues after a lock conflict, so that the read waits for all its keys at once.
+            // Do not stop at a locked key: collecting every conflict lets the read wait for all locks at once.
             _ = space.check_key_lock(key, LockMode::Shared);
             sunstar_meter::charge_bytes(20, key.len());
-            // A missing key has no version but may have existed meanwhile, so use the version of the slot's last removal.
+            // A missing key has no version. To notice a create and delete, use that of the slot's last key removal.
             let entry = space.entry(key);
-            validity = validity.intersect(validity_window(space, key, entry));
+            validity = validity.intersect(read_validity_window(space, key, entry));
             let key_stamp = match entry {
                 Some(entry) => [1 + space.expired_field_count(key, entry), entry.meta().version],
                 None if is_planted(PlantedBug::StampMissesRemovals) => [0, 0],
-                None => [0, space.tables().last_removal_version(Slot::of_key(key))],
+                None => [0, space.tables().last_key_removal_version(Slot::of_key(key))],
             };
             Ok::<_, Failure>(content_hash::of_words(stamp, &key_stamp))
         })
@@ -77,23 +78,23 @@ pub(crate) fn read_with_version_hash(
 
 /// Returns the time window in which a read of `key` is valid. Clocks differ slightly, so keys with the same expiry may
 /// expire at different moments in different groups.
-fn validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> ValidityWindow {
+fn read_validity_window(space: &Keyspace<'_>, key: &[u8], entry: Option<&Entry>) -> ValidityWindow {
     let (any, slot) = (ValidityWindow::default(), Slot::of_key(key));
     let Some(entry) = entry else { return ValidityWindow { locked_at: space.unix_ms(), ..any } };
-    let [_, next] = space.tables().last_and_next_expiry(slot, entry);
+    let [_, next] = space.tables().previous_and_next_expiry(slot, entry);
     let to_unix_ms =
-        |deadline: u64| deadline.saturating_add_signed(space.tables().wall_offset_ms(slot));
-    // A hash may have lost expired fields at an unknown time, so its reply is valid only from now on.
+        |deadline: u64| deadline.saturating_add_signed(space.tables().log_to_wall_ms(slot));
+    // Fields of a hash may have expired at any earlier time, so a reply about it is known to hold only from now on.
     let locked_at = if entry.kind() == Some(Kind::Hash) { space.unix_ms() } else { any.locked_at };
     ValidityWindow { locked_at, expiry: next.map_or(any.expiry, to_unix_ms), ..any }
 }
 
 /// Returns a checksum that changes whenever a key is added to or removed from the slots that `COUNTSLOTS` counts. It is
 /// a sum, so it does not depend on how locks split the slots among calls.
-fn slots_version_hash(space: &Keyspace<'_>, seed: u64) -> u64 {
+fn key_set_checksum(space: &Keyspace<'_>, seed: u64) -> u64 {
     let stamp_of = |slot: Slot| {
         let (removal, keys) =
-            (space.tables().last_removal_version(slot), key_count(space, slot) as u64);
+            (space.tables().last_key_removal_version(slot), key_count(space, slot) as u64);
         if (removal, keys) == (0, 0) {
             return seed;
         }
@@ -104,7 +105,11 @@ fn slots_version_hash(space: &Keyspace<'_>, seed: u64) -> u64 {
 
 /// Runs a read and also returns the log index of its keys' last change. A pipeline's reads are mutually consistent if
 /// all those indexes were committed before the gateway sent the pipeline.
-pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Reply) -> Outcome {
+pub(crate) fn read_with_last_change_index(
+    space: &mut Keyspace<'_>,
+    call: Call<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let (slot, origin) = (space.slot, space.log_origin);
     let last = space.in_scope(slot, call.scope, |space| {
         let change_of = |key| match space.entry(key) {
@@ -112,7 +117,8 @@ pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Rep
             entry => last_change_index(space.tables(), origin, slot, entry),
         };
         let latest = call.keys().map(change_of).max();
-        latest.unwrap_or(version_log_index(origin, space.tables().last_bulk_removal()))
+        latest
+            .unwrap_or(log_index_of_key_version(origin, space.tables().last_bulk_removal_version()))
     });
     write_answer(reply, &Answer::Stamped(last.0, &[]))?;
     let start = reply.len();
@@ -121,29 +127,32 @@ pub(crate) fn read_age(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut Rep
     reply.catch_error(start, outcome)
 }
 
-/// Runs a plain `GET` and reports the log index of the key's last change, as a fast path of [`read_age`]. Returns
+/// Runs a plain `GET` and reports the log index of the key's last change, as a fast path of [`read_with_last_change_index`]. Returns
 /// `None`, with no side effects, if the fast path does not apply.
 #[inline]
-pub(crate) fn get_with_change_index(
+pub(crate) fn get_with_last_change_index(
     state: &State,
     origin: GroupLogPosition,
     slot: Slot,
     call: &[u8],
 ) -> Option<Vec<u8>> {
-    let mut rest = strip_age_prefix(call)?.strip_prefix(b"\x03\0\0\0GET")?;
+    let mut rest = strip_cross_age_prefix(call)?.strip_prefix(b"\x03\0\0\0GET")?;
     let (key, tables) = (take_argument(&mut rest).filter(|_| rest.is_empty())?, &state.tables);
-    let (at, name) = (Location::of_key(key), Name::of_key(key));
-    let is_plain = at.slot == slot && key.len() <= KEY_MAX && tables.context().rules.locks_keys();
+    let (at, name) = (Location::of_key(key), Name::of_user_key(key));
+    let is_plain =
+        at.slot == slot && key.len() <= KEY_MAX && tables.log_context().rules.locks_keys();
     if !(is_plain && tables.serves_slot(slot) && is_unlocked(tables, at, key, LockMode::Shared)) {
         return None;
     }
     let entry = tables.live_entry_at(at, name);
     let value = match entry {
-        Some(entry) => Some(entry.text()?.as_short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?),
+        Some(entry) => {
+            Some(entry.as_string()?.as_short().filter(|it| it.len() <= FAST_PATH_BYTES_MAX)?)
+        }
         None => None,
     };
     tables.touch(at, name);
-    state.lookups.update(|it| it.with_hit_or_miss(entry.is_some()));
+    state.lookup_counts.update(|it| it.with_hit_or_miss(entry.is_some()));
     let mut bytes = Vec::with_capacity(24 + value.map_or(0, <[u8]>::len));
     Answer::begin_stamped(last_change_index(tables, origin, slot, entry).0, &mut bytes);
     let mut writer = Writer::new(&mut bytes, Protocol::Resp3);
@@ -161,13 +170,15 @@ fn last_change_index(
     slot: Slot,
     entry: Option<&Entry>,
 ) -> Index {
-    let version = entry.map_or_else(|| tables.last_removal_version(slot), |it| it.meta().version);
-    version_log_index(origin, version).max(version_log_index(origin, tables.last_bulk_removal()))
+    let version =
+        entry.map_or_else(|| tables.last_key_removal_version(slot), |it| it.meta().version);
+    log_index_of_key_version(origin, version)
+        .max(log_index_of_key_version(origin, tables.last_bulk_removal_version()))
 }
 
-/// Returns the log index encoded in a key's version. Returns 0 if another group wrote the key before its slot migrated
-/// here, since the migration's index is tracked separately.
-fn version_log_index(origin: GroupLogPosition, version: u64) -> Index {
+/// Returns the index of the log entry that last wrote a key, taken from the key's version. Returns 0 if the write was
+/// in another group's log, before the slot moved here: that move's index is tracked separately.
+fn log_index_of_key_version(origin: GroupLogPosition, version: u64) -> Index {
     let index = index_of_version(origin.group, version);
     index.filter(|&it| it <= origin.log_position.index).unwrap_or_default()
 }

@@ -20,12 +20,13 @@ pub(super) fn run_on_fetched_values(
     reply: &mut Reply,
 ) -> Outcome {
     let (sources, targets) = args.read_and_written_keys();
-    // Redis 7.2 counted the destination of `SINTERSTORE` as read, so entries of older cluster versions must fetch it.
+    // Older cluster versions also fetch the destination of `SINTERSTORE`, because Redis 7.2 counted it as read.
     let reads_all = args.id() == Id::SINTERSTORE && !space.rules().follows_redis_7_4();
-    // With several destinations, fetch them too: `GEORADIUS` writes only one, and the others must keep their values.
+    // If several destination keys are named, fetch their values too: `GEORADIUS` with `STORE` and `STOREDIST` writes
+    // only one, and the other must keep its value.
     let read_targets = targets.iter().filter(|_| reads_all || targets.len() > 1);
     let sources: BTreeSet<_> = sources.iter().chain(read_targets).map(|key| key.to_vec()).collect();
-    let mut state = State::new_scratch(space.tables().context());
+    let mut state = State::new_scratch(space.tables().log_context());
     if !copy_keys_to_scratch(space, &mut state, &sources)? {
         return Ok(());
     }

@@ -1,19 +1,19 @@
-//! A participant in two-phase commit: a slot other than the primary. It dry-runs its requests at the prepare, and
-//! executes them at the commit.
+//! A participant in two-phase commit: any of a transaction's slots except the one that decides it (the primary). It
+//! dry-runs its requests at the prepare, and executes them at the commit.
 
 use std::ops::Range;
 
 use sunstar_base::Slot;
 use sunstar_base::call::{arguments_of, push_argument};
 use sunstar_commands::{Flags, Id};
-use sunstar_meter::MeterPolicy;
+use sunstar_meter::CommandWorkLimits;
 use sunstar_store::indexes::{Lock, LockKind};
 use sunstar_txn::encoding::take_argument;
 use sunstar_txn::envelope::CoveredSlots;
 use sunstar_txn::{Answer, Transaction};
 
 use super::answers::{reject, write_answer};
-use super::prepared::{ExecutionContext, PrepareRecord, RNG_BITS_PER_REQUEST, WriteSet};
+use super::prepared::{ExecutionContext, LOG2_RNG_DRAWS_PER_REQUEST, PrepareRecord, WriteSet};
 use super::txn_step::{StepRejection, TxnStep, validity_window};
 use super::{grouped, legacy, prefetch, transfers};
 use crate::api::memory_budget::MemoryBudget;
@@ -29,7 +29,8 @@ use crate::commands::keyspace;
 use crate::locks::conflicts::{Conflict, conflict_in_slots};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Prepares a transaction's requests in this slot, its group, or a slot range, replacing any prepared earlier (`HOLD`).
+/// Handles `HOLD`, the prepare phase of two-phase commit, for one slot, a slot range or the whole group. Replaces
+/// whatever the same transaction prepared here earlier.
 pub(crate) fn prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
@@ -45,7 +46,8 @@ pub(crate) fn prepare(
     finish_prepare(space, step, prepared, requests, reply)
 }
 
-/// Returns the transaction's new prepare record. On a conflict with a slot lock, writes the answer and returns `None`.
+/// Starts the prepare phase in this slot, and returns the record to store for the transaction. If someone else has
+/// locked the slot, writes a rejection to `reply` and returns `None`.
 pub(crate) fn begin(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
@@ -55,7 +57,7 @@ pub(crate) fn begin(
     match extent {
         CoveredSlots::Slot => {}
         CoveredSlots::Range(last) if last >= space.slot => {
-            return begin_range_prepare(space, step, last, reply);
+            return begin_slot_range_prepare(space, step, last, reply);
         }
         _ => return Err(MALFORMED),
     }
@@ -67,8 +69,9 @@ pub(crate) fn begin(
     }
 }
 
-/// Like [`begin`], for a slot range. New locks there are blocked while old ones end, so the transaction cannot starve.
-fn begin_range_prepare(
+/// Like [`begin`], but prepares a whole slot range. While the transaction waits for existing locks in the range, no new
+/// ones are granted, so that it cannot starve.
+fn begin_slot_range_prepare(
     space: &mut Keyspace<'_>,
     step: &TxnStep,
     last: Slot,
@@ -76,7 +79,7 @@ fn begin_range_prepare(
 ) -> Outcome<Option<PrepareRecord>> {
     let (range, tables) = (space.slot..=last, space.tables());
     let existing = match PrepareRecord::find_for_slot_range(space, &step.transaction, last) {
-        Ok(Some(existing)) if existing.last_slot != Some(last) => return Err(MALFORMED),
+        Ok(Some(existing)) if existing.locked_range_end != Some(last) => return Err(MALFORMED),
         Ok(existing) => existing,
         Err(busy) => {
             let locked = tables.locked_range(range).map_or(last, |other| last.min(*other.end()));
@@ -87,7 +90,7 @@ fn begin_range_prepare(
     if let Some(unowned) = slots.find(|&slot| !tables.owns(slot)) {
         return write_answer(reply, &Answer::Lacks(unowned)).map(|()| None);
     }
-    // A first attempt to lock a slot range lets blocked clients with reserved keys go first, as it would stall them.
+    // Locking the range would stall blocked clients that have a key reserved, so a first attempt waits for them.
     let position = step.queue_position(space);
     let has_priority = |it: &Lock| {
         position.is_behind(it) || it.kind == LockKind::Reserved && position.arrival_rank.is_none()
@@ -98,16 +101,15 @@ fn begin_range_prepare(
         return step.refuse(space, StepRejection::Locked(conflict), reply).map(|()| None);
     }
     let base = PrepareRecord::new(space, step.transaction, existing.as_ref());
-    let mut prepared = PrepareRecord { last_slot: Some(last), locked_keys: None, ..base };
+    let mut prepared = PrepareRecord { locked_range_end: Some(last), locked_keys: None, ..base };
     let holder = conflict_in_slots(tables, &range, |it| {
         matches!(it.kind, LockKind::Prepared | LockKind::Pipeline)
     });
-    if (holder.is_some() || tables.has_locked_slot_in(&range))
-        && !is_planted(PlantedBug::RunOverHeldSlots)
-    {
+    let has_locks = holder.is_some() || tables.has_locked_slot_in(&range);
+    if has_locks && !is_planted(PlantedBug::RunOverHeldSlots) {
         prepared.clear_execution_context();
         prepared.store(space, 0);
-        space.exempt_record_from_limit();
+        space.exempt_from_memory_limit();
         match holder {
             Some(conflict) => reject(space, &Answer::Draining, conflict, reply)?,
             None => write_answer(reply, &Answer::Draining)?,
@@ -142,13 +144,15 @@ fn finish_prepare(
         })
     };
     let (tried, mut usage) = space.with_key_usage(step.initial_key_usage(&prepared), |space| {
-        if step.group_wide { grouped::run_step(space, true, try_all) } else { try_all(space) }
+        let is_grouped = step.may_use_all_group_slots;
+        if is_grouped { grouped::run_on_all_slots(space, true, try_all) } else { try_all(space) }
     });
     prepared.writes_by_slot =
-        usage.group_txn_step.as_mut().and_then(|it| it.writes.take()).unwrap_or_default();
+        usage.group_txn_step.as_mut().and_then(|it| it.encoded_writes.take()).unwrap_or_default();
     let growth = space.tables().memory().saturating_sub(before);
-    let fits = space.check_prepare_maxmemory(prepared.transaction.nonce, data);
-    // The prepare record takes more memory than its writes remove, but writes that free memory must not be rejected.
+    let fits = space.check_maxmemory_at_prepare(prepared.transaction.nonce, data);
+    // Only the writes decide whether this adds data. Storing the prepared transaction takes memory too, but that must
+    // not get a delete rejected when memory is full.
     let adds_data = space.adds_data && growth > 0;
     space.roll_back(savepoint);
     let validity = validity_window(space, &usage);
@@ -159,12 +163,13 @@ fn finish_prepare(
     let validity = if is_time_set { validity } else { validity.without_bounds() };
     step.end_answer(space, &prepared, validity, reply);
     space.adds_data = adds_data;
-    prepared.writes = tried?;
+    prepared.encoded_writes = tried?;
     fits?;
     store_prepare_record(space, &prepared, before..before + growth)
 }
 
-/// Stores a prepare record, reserving memory for its writes. `bytes`: the tables' size before and after the writes.
+/// Stores a prepared transaction, and reserves the memory that its commit will need. `bytes` runs from the data's size
+/// before the transaction's writes to its size after them.
 pub(crate) fn store_prepare_record(
     space: &mut Keyspace<'_>,
     prepared: &PrepareRecord,
@@ -175,9 +180,9 @@ pub(crate) fn store_prepare_record(
         if is_planted(PlantedBug::RunNeedsRoom) { 0 } else { bytes.end - bytes.start };
     prepared.store(space, reserved_bytes);
     if bytes.is_empty()
-        && prepared.all_writes(space.slot).all(|it| only_removes_keys(space, it.writes))
+        && prepared.all_writes(space.slot).all(|it| only_removes_keys(space, it.encoded_writes))
     {
-        space.exempt_record_from_limit();
+        space.exempt_from_memory_limit();
     }
     Ok(())
 }
@@ -190,8 +195,9 @@ fn only_removes_keys(space: &Keyspace<'_>, mut writes: &[u8]) -> bool {
     })
 }
 
-/// Executes requests and appends their replies to `replies`, stopping at a limit error. Returns the requests that may
-/// write; a per-group step records those in `space.key_usage` instead. `is_final`: the caller will not roll back.
+/// Executes a transaction's requests and appends their replies to `replies`, until one exceeds a limit. Returns the
+/// requests that may write, unless the whole group is prepared at once: then they go to `space.key_usage`. `is_final`
+/// means that the caller will not roll them back.
 pub(crate) fn run_requests(
     space: &mut Keyspace<'_>,
     requests: &[&[u8]],
@@ -208,31 +214,31 @@ pub(crate) fn run_requests(
     for (request, number) in requests.iter().zip(0..) {
         let call = Call::from_args(space, arguments.parse(request).ok_or(MALFORMED)?);
         let is_script = is_grouped && call.id().is_some_and(grouped::is_script);
-        if !is_valid_request(call, space.slot_range.is_some())
-            && !is_script
-            && !transfers::is_transfer_request(space, call)
-        {
+        let is_valid = is_valid_request(call, space.slot_range.is_some());
+        if !is_valid && !is_script && !transfers::is_transfer_request(space, call) {
             return Err(MALFORMED);
         }
-        // Only writes are replayed at commit, so they are numbered separately from reads.
+        // Seed a write's randomness by its index among writes only, so it is the same when commit reruns just those.
         let reads = call.is_read_only();
-        space.set_rng_position(if reads { !number } else { written } << RNG_BITS_PER_REQUEST);
+        let command_index = if reads { !number } else { written };
+        space.set_random_numbers_drawn(command_index << LOG2_RNG_DRAWS_PER_REQUEST);
         if !reads && !is_grouped {
             push_argument(&mut writes, request);
             written += 1;
         }
-        let mut reply = space.inner_reply(buffer);
-        // Do not test-run a final `FLUSHDB` or `FLUSHALL`: no later request depends on it, and so it may be of any size.
+        let mut reply = space.new_nested_reply(buffer);
+        // At the prepare, skip the dry run of a trailing `FLUSHDB` or `FLUSHALL`, since no later request depends on it.
+        // That lets it remove any amount of data.
         let is_last = number + 1 == requests.len() as u64;
         let outcome = if is_last && !is_final && keyspace::is_flush(call) {
             reply.ok();
             Ok(())
         } else if is_grouped {
-            awaited.run_checking_conflicts(space, |space| {
+            awaited.run_unless_key_is_awaited(space, |space| {
                 grouped::run_request(space, call, request, &mut reply)
             })
         } else {
-            awaited.run_checking_conflicts(space, |space| {
+            awaited.run_unless_key_is_awaited(space, |space| {
                 transfers::run_request(space, call, &mut reply)
             })
         };
@@ -247,7 +253,8 @@ pub(crate) fn run_requests(
         if let Err(failure) = &outcome {
             reply.truncate(0);
             if failure.is_limit_error() {
-                reply.push_raw(&[&[LIMIT_ERROR_TAG], failure.message().as_bytes()].concat());
+                let tagged = [&[LIMIT_ERROR_TAG], failure.message().as_bytes()].concat();
+                reply.push_raw(&tagged);
             } else {
                 reply.error(failure.message());
             }
@@ -268,7 +275,7 @@ pub(crate) fn run_requests(
     Ok(writes)
 }
 
-/// Returns whether a request can access only keys of its own slot or, if `has_range`, of its locked slot range.
+/// Returns whether a request is sure to stay within its slot, or within its locked slot range if `has_range`.
 fn is_valid_request(call: Call<'_>, has_range: bool) -> bool {
     call.scope.is_across == has_range
         && call.id().is_some_and(|id| match (id, call.args) {
@@ -299,29 +306,29 @@ pub(crate) fn commit_prepared(space: &mut Keyspace<'_>, transaction: &Transactio
     let Ok(Some(mut prepared)) = PrepareRecord::find(space, transaction) else { return Ok(()) };
     prepared.remove(space);
     if is_planted(PlantedBug::HeldRunsLater) {
-        prepared.context = ExecutionContext::capture(space);
+        prepared.execution_context = ExecutionContext::from_keyspace(space);
     }
     apply_prepared(space, &prepared)?;
     transfers::remove_uploaded_values(space, transaction.nonce);
-    space.key_usage.lock_behavior = LockBehavior::Command;
-    if !commits_without_limits(space) {
+    space.key_usage.lock_behavior = LockBehavior::WaitWithoutLocking;
+    if !commit_ignores_limits(space) {
         space.start_work_meter();
     }
     Ok(())
 }
 
-/// Executes the writes of the current slot's prepare record. Skips slots that this group does not own: disaster
-/// recovery has reassigned them, or a backup is committing one slot at a time.
+/// Commits the writes that a transaction has prepared in the current slot. Skips writes to slots that this group does
+/// not own, which occur after disaster recovery has reassigned slots, or when a backup commits one slot at a time.
 pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord) -> Outcome {
     if !is_planted(PlantedBug::RunNeedsRoom) {
         space.budget = MemoryBudget::UNLIMITED;
     }
-    space.key_usage.lock_behavior = LockBehavior::Exempt;
+    space.key_usage.lock_behavior = LockBehavior::IgnoreLocks;
     if !prepared.writes_by_slot.is_empty() {
         prefetch::prefetch_slot_writes(space.tables(), prepared.all_writes(space.slot).skip(1));
     }
     // The replies are discarded, because they were already returned by the prepare.
-    let reply = &mut Reply::for_client(Vec::new(), ReplyLimit::NONE);
+    let reply = &mut Reply::new_for_client(Vec::new(), ReplyLimit::NONE);
     let mut parts = prepared.all_writes(space.slot);
     parts.next().map_or(Ok(()), |own| {
         prepared.run_in_context(space, |space| run_slot_writes(space, own, reply))
@@ -330,32 +337,31 @@ pub(crate) fn apply_prepared(space: &mut Keyspace<'_>, prepared: &PrepareRecord)
         if space.tables().owns(part.slot) {
             space.in_scope(part.slot, space.scope, |space| {
                 if is_planted(PlantedBug::HeldRunsLater) {
-                    part.context = ExecutionContext::capture(space);
+                    part.execution_context = ExecutionContext::from_keyspace(space);
                 }
-                part.context.run_within(space, |space| run_slot_writes(space, part, reply))
+                part.execution_context
+                    .run_in_context(space, |space| run_slot_writes(space, part, reply))
             })?;
         }
     }
     Ok(())
 }
 
-fn commits_without_limits(space: &Keyspace<'_>) -> bool {
+fn commit_ignores_limits(space: &Keyspace<'_>) -> bool {
     space.rules().commits_without_limits() && !is_planted(PlantedBug::CommitMeetsLimit)
 }
 
-fn run_slot_writes(
-    space: &mut Keyspace<'_>,
-    WriteSet { position, mut writes, .. }: WriteSet<'_>,
-    reply: &mut Reply,
-) -> Outcome {
-    let mut position = u64::from(position) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
+fn run_slot_writes(space: &mut Keyspace<'_>, part: WriteSet<'_>, reply: &mut Reply) -> Outcome {
+    let WriteSet { command_index, mut encoded_writes, .. } = part;
+    let mut command_index =
+        u64::from(command_index) + u64::from(is_planted(PlantedBug::RunDrawsAnew));
     let mut arguments = Arguments::new();
-    while let Some(args) = take_argument(&mut writes).and_then(|it| arguments.parse(it)) {
-        space.set_rng_position(position << RNG_BITS_PER_REQUEST);
-        position += 1;
+    while let Some(args) = take_argument(&mut encoded_writes).and_then(|it| arguments.parse(it)) {
+        space.set_random_numbers_drawn(command_index << LOG2_RNG_DRAWS_PER_REQUEST);
+        command_index += 1;
         let call = Call::from_args(space, args);
-        if commits_without_limits(space) {
-            run_committed_write(space, call, writes.is_empty(), reply)?;
+        if commit_ignores_limits(space) {
+            run_committed_write(space, call, encoded_writes.is_empty(), reply)?;
         } else {
             legacy::apply_committed_write(space, call);
         }
@@ -370,11 +376,11 @@ fn run_committed_write(
     reply: &mut Reply,
 ) -> Outcome {
     reply.truncate(0);
-    // A final `FLUSHDB` or `FLUSHALL` was not test-run when preparing, so no memory is reserved for undoing it.
+    // Run a final `FLUSHDB` or `FLUSHALL` without limits: the prepare phase skipped it, and reserved no undo memory.
     let outcome = if is_last && space.slot_range.is_some() && keyspace::is_flush(call) {
-        flush_without_limits(space, call, reply)
+        run_unmetered_flush_command(space, call, reply)
     } else {
-        work::start_meter(u64::MAX, &MeterPolicy::UNLIMITED);
+        work::start_meter(u64::MAX, &CommandWorkLimits::UNLIMITED);
         transfers::run_request(space, call, reply)
     };
     match outcome {
@@ -387,12 +393,12 @@ fn run_committed_write(
 }
 
 /// Runs a call's final `FLUSHDB` or `FLUSHALL` without limits. Nothing can fail later, so no undo data is kept.
-pub(super) fn flush_without_limits(
+pub(super) fn run_unmetered_flush_command(
     space: &mut Keyspace<'_>,
     call: Call<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    work::start_meter(u64::MAX, &MeterPolicy::UNLIMITED);
+    work::start_meter(u64::MAX, &CommandWorkLimits::UNLIMITED);
     space.budget = MemoryBudget::UNLIMITED;
     space.tables_mut().commit_journal();
     let outcome = call.run(space, reply);

@@ -6,7 +6,7 @@
 
 use sunstar_store::indexes::{KeyLock, Lock, LockKind};
 use sunstar_txn::Answer;
-use sunstar_txn::locks::ACQUIRED_PREFIX;
+use sunstar_txn::locks::LOCK_REPLY_PREFIX;
 
 use crate::calls::failure::{Failure, static_error};
 use crate::calls::{Keyspace, Outcome, Reply};
@@ -22,8 +22,8 @@ const LOCK_EXPIRED: Failure = static_error(
 
 /// Locks those of a pipeline's `keys` that are free. It never waits, so it cannot deadlock.
 ///
-/// `recurring` lists the keys that one command may push to and another use. A client blocked across groups could not be
-/// served between the two, so those keys are rejected in slots with such clients.
+/// `recurring` lists keys that the pipeline may push to and then use again. They are not locked if their slot has a
+/// client blocked on several groups, as the lock would keep it from popping between the two commands.
 pub(crate) fn take_locks(
     space: &mut Keyspace<'_>,
     nonce: u64,
@@ -49,8 +49,8 @@ pub(crate) fn take_locks(
     if !keys.is_empty() {
         leases::put(tables, record_slot, &LockKind::Pipeline.name(nonce, 0, &keys), &[], LEASE_MS);
     }
-    let mut answer = ACQUIRED_PREFIX.to_vec();
-    KeyLock::write_list(&refused, &mut answer);
+    let mut answer = LOCK_REPLY_PREFIX.to_vec();
+    KeyLock::encode_list(&refused, &mut answer);
     reply.push_raw(&answer);
 }
 
@@ -58,8 +58,8 @@ pub(crate) fn take_locks(
 pub(crate) fn release_lock(space: &mut Keyspace<'_>, nonce: u64, reply: &mut Reply) -> Outcome {
     let lock = leases::find_by_owner(space.tables(), space.slot, LockKind::Pipeline, nonce);
     let name = lock.map(|it| it.name.clone());
-    if let Some(name) = name.or_else(|| space.tables().name_of_slot_lock(nonce, space.slot)) {
-        space.record_cursor(&name).remove();
+    if let Some(name) = name.or_else(|| space.tables().slot_lock_record_name(nonce, space.slot)) {
+        space.internal_record_cursor(&name).remove();
     }
     reply.ok();
     Ok(())
@@ -76,7 +76,7 @@ pub(crate) fn require_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> Out
 fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     let (slot, tables) = (space.slot, space.tables());
     let Some(lock) = leases::find_by_owner(tables, slot, LockKind::Pipeline, nonce) else {
-        let has_slot_lock = tables.grant_access_by_lock(nonce, slot);
+        let has_slot_lock = tables.grant_access_if_lock_holder(nonce, slot);
         if has_slot_lock && space.is_in_log_entry() {
             space.tables_mut().renew_slot_lock(nonce, slot, LEASE_MS);
         }
@@ -84,16 +84,16 @@ fn try_use_pipeline_lock(space: &mut Keyspace<'_>, nonce: u64) -> bool {
     };
     tables.grant_slot_access(slot);
     if leases::needs_renewal(tables, lock) && space.is_in_log_entry() {
-        let (record_slot, name) = (lock.record_slot, lock.name.clone());
+        let (record_slot, name) = (lock.stored_in_slot, lock.name.clone());
         leases::put(space.tables_mut(), record_slot, &name, &[], LEASE_MS);
     }
-    // A blocked client woken by one of the pipeline's commands is served after the remaining commands.
-    space.key_usage.lock_requester = LockRequester { owner: Some(nonce), priority: Some(0) };
+    // Take top priority, so that a blocked client woken by this pipeline is served only after its last command.
+    space.key_usage.lock_requester = LockRequester { owner_id: Some(nonce), priority: Some(0) };
     true
 }
 
-/// Makes a multi-slot read wait only for the pipeline locks that existed at its first attempt, so that it cannot starve
-/// (`PAST`). On the first attempt, returns an answer that lists those locks, if any.
+/// Handles `PAST`: a multi-slot read waits for the key locks of pipelines that began before it. It ignores later ones,
+/// so that it cannot starve. The first attempt (`known` is empty) returns the list of locks to wait for, if any.
 pub(crate) fn check_older_pipeline_locks(
     space: &Keyspace<'_>,
     known: &[u8],

@@ -1,4 +1,5 @@
-//! Placeholder replies that a call in the primary slot uses until another slot replies. No guess is ever committed.
+//! Guessed replies that let a cross-group transaction keep running while other slots have not answered yet. A run that
+//! used a guess is never committed.
 
 use sunstar_commands::Id;
 

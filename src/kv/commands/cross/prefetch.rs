@@ -9,9 +9,9 @@ use crate::calls::inline_args::Arguments;
 use crate::calls::named_keys::visit_keys;
 
 struct Prefetcher<'a> {
-    tables: &'a SlotTables,
+    slot_tables: &'a SlotTables,
     keys: [Location; PREFETCH_BATCH],
-    count: usize,
+    queued_key_count: usize,
 }
 
 /// Prefetches the keys of a call that belong to this group.
@@ -31,45 +31,45 @@ pub(super) fn prefetch_requests(tables: &SlotTables, requests: &[&[u8]]) {
     fetcher.flush();
 }
 
-/// Prefetches the first key of each slot's prepared writes into the CPU cache. In a record that covers several slots,
-/// each `WriteSet` has only one write.
+/// Loads into the CPU cache the first key that each of `parts` will write at commit. If a transaction prepared several
+/// slots together, each part has only one write.
 pub(super) fn prefetch_slot_writes<'p>(
     tables: &SlotTables,
     parts: impl Iterator<Item = WriteSet<'p>>,
 ) {
     let mut fetcher = Prefetcher::new(tables);
-    for WriteSet { slot, writes, .. } in parts {
-        let first_call = writes.get(size_of::<u32>()..).unwrap_or_default();
-        fetcher.add(Location::guess_from_call(slot, first_call));
+    for WriteSet { slot, encoded_writes, .. } in parts {
+        let first_call = encoded_writes.get(size_of::<u32>()..).unwrap_or_default();
+        fetcher.add(Location::guess_key_from_args(slot, first_call));
     }
     fetcher.flush();
 }
 
 impl<'a> Prefetcher<'a> {
-    fn new(tables: &'a SlotTables) -> Self {
-        Self { tables, keys: [Location::default(); PREFETCH_BATCH], count: 0 }
+    fn new(slot_tables: &'a SlotTables) -> Self {
+        Self { slot_tables, keys: [Location::default(); PREFETCH_BATCH], queued_key_count: 0 }
     }
 
     fn add_key(&mut self, key: &[u8]) {
         let slot = Slot::of_key(key);
-        if self.tables.owns(slot) {
-            self.add(Location { slot, hash: Name::of_key(key).hash() });
+        if self.slot_tables.owns(slot) {
+            self.add(Location { slot, hash: Name::of_user_key(key).hash() });
         }
     }
 
     fn add(&mut self, key: Location) {
-        self.keys[self.count] = key;
-        self.count += 1;
-        if self.count == PREFETCH_BATCH {
+        self.keys[self.queued_key_count] = key;
+        self.queued_key_count += 1;
+        if self.queued_key_count == PREFETCH_BATCH {
             self.flush();
         }
     }
 
     fn flush(&mut self) {
         // Prefetching a single key gains nothing, because there are no cache misses to overlap.
-        if self.count > 1 {
-            prefetch_keys(self.tables, &self.keys[..self.count], AccessKind::Write);
+        if self.queued_key_count > 1 {
+            prefetch_keys(self.slot_tables, &self.keys[..self.queued_key_count], AccessKind::Write);
         }
-        self.count = 0;
+        self.queued_key_count = 0;
     }
 }

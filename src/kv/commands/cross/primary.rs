@@ -5,7 +5,7 @@
 //! clock.
 
 use sunstar_base::Slot;
-use sunstar_store::table::records::{FENCE_RECORD, decision_name};
+use sunstar_store::table::records::{TXN_FENCE_RECORD, txn_decision_record_name};
 use sunstar_txn::dating::{SKEW_MAX_MS, ValidityWindow};
 use sunstar_txn::encoding::{bytes_of, slots_of, take_word};
 use sunstar_txn::envelope::{CoveredSlots, Envelope};
@@ -19,7 +19,7 @@ use super::{grouped, prefetch, transfers};
 use crate::calls::failure::{Failure, MALFORMED};
 use crate::calls::inline_args::Arguments;
 use crate::calls::key_usage::KeyUsage;
-use crate::calls::remote::RemoteCalls;
+use crate::calls::remote::CrossSlotRequests;
 use crate::calls::wait::WaitAttempt;
 use crate::calls::{Keyspace, Outcome, Reply, atomicity};
 use crate::commands::blocking::{AwaitedKeys, pop_and_serve_waiters};
@@ -29,18 +29,18 @@ use crate::planted::{PlantedBug, is_planted};
 struct CommitAttempt {
     outcome: Outcome,
     reply: Reply,
-    remote_requests: Box<RemoteCalls>,
+    cross_slot_requests: Box<CrossSlotRequests>,
     key_usage: KeyUsage,
-    /// Whether the requests to other slots alone exceeded the memory limit, so that preparing them is pointless.
+    /// Whether just building the requests for other slots exceeded the memory limit, so sending them is pointless.
     is_too_large: bool,
 }
 
 /// A request to commit: the transaction's commands, and the replies that the other slots gave when preparing.
 #[derive(Clone, Copy)]
 pub(crate) struct CommitRequest<'a> {
-    pub(crate) prepared_replies: &'a [u8],
-    /// The encoded map from each slot to the slot that stores its group's prepare record. `None` if each slot is
-    /// prepared separately.
+    pub(crate) participant_replies: &'a [u8],
+    /// If each group prepares all its slots in a single record: an encoded map from each slot to the slot that stores
+    /// that record. `None` if each slot is prepared separately.
     pub(crate) prepare_record_slots: Option<&'a [u8]>,
     pub(crate) call: &'a [&'a [u8]],
 }
@@ -54,9 +54,9 @@ pub(crate) fn try_commit(
     work: CommitRequest<'_>,
     reply: &mut Reply,
 ) -> Outcome {
-    let fence = current_abort_fence(space);
+    let fence = txn_fence(space);
     let (remote, call) = work.decode(space)?;
-    let is_first = step.transaction.fence == NO_FENCE && work.prepared_replies.is_empty();
+    let is_first = step.transaction.fence == NO_FENCE && work.participant_replies.is_empty();
     if !is_first && step.transaction.fence != fence && !is_planted(PlantedBug::FenceIgnored) {
         return write_answer(reply, &Answer::Aborted);
     }
@@ -65,48 +65,50 @@ pub(crate) fn try_commit(
         return Ok(());
     };
     step.set_time(space, &mut prepared);
-    if step.group_wide {
+    if step.may_use_all_group_slots {
         prefetch::prefetch_call(space.tables(), work.call);
     }
     let start = space.state_mut().savepoint();
     prepared.remove(space);
     let mut savepoint = space.state_mut().savepoint();
     let mut run = CommitAttempt::execute(space, &step, &prepared, remote, call);
-    let validity = run.validity_window(space, &step);
-    if let Some(unix_ms) =
-        run.retry_timestamp(space, &prepared, validity).filter(|_| step.params.is_some())
-    {
+    let validity = run.reply_validity_window(space, &step);
+    let retry_at = run.retry_timestamp(space, &prepared, validity);
+    if let Some(unix_ms) = retry_at.filter(|_| step.params.is_some()) {
         drop(run);
         space.roll_back(savepoint);
         savepoint = space.state_mut().savepoint();
-        prepared.context.set_wall_clock_ms(unix_ms);
+        prepared.execution_context.set_unix_ms(unix_ms);
         let (remote, call) = work.decode(space)?;
         run = CommitAttempt::execute(space, &step, &prepared, remote, call);
     }
-    let CommitAttempt { outcome, reply: response, remote_requests, key_usage, is_too_large } = run;
-    if remote_requests.needs_slot_ranges {
+    let CommitAttempt { outcome, reply: response, cross_slot_requests, key_usage, is_too_large } =
+        run;
+    if cross_slot_requests.needs_slot_ranges {
         space.roll_back(savepoint);
         return write_answer(reply, &Answer::NeedsRuns);
     }
-    let is_stale = step.params.is_some_and(|it| !it.is_valid_at(prepared.context.unix_ms()));
-    let needs = remote_requests.requests_to_prepare(is_stale);
+    let is_stale = step
+        .params
+        .is_some_and(|it| !it.are_replies_valid_at(prepared.execution_context.unix_ms()));
+    let needs = cross_slot_requests.requests_to_prepare(is_stale);
     let takes_locks = locks_primary && !needs.is_empty();
     if let Some(refusal) = step.validate(space, &mut prepared, key_usage, takes_locks) {
         space.roll_back(start);
         return step.refuse(space, refusal, reply);
     }
     let exceeds_limit = outcome.as_ref().is_err_and(Failure::is_limit_error);
-    if is_too_large || exceeds_limit && !remote_requests.has_guessed_reply() {
+    if is_too_large || exceeds_limit && !cross_slot_requests.has_guessed_reply() {
         return outcome;
     }
     if needs.is_empty() {
         let outcome = outcome.map(|()| response);
-        return commit(space, &step.transaction, &remote_requests, outcome, reply);
+        return commit(space, &step.transaction, &cross_slot_requests, outcome, reply);
     }
     space.roll_back(savepoint);
     if locks_primary {
         prepared.store(space, 0);
-        space.exempt_record_from_limit();
+        space.exempt_from_memory_limit();
     }
     step.begin_answer(&Answer::Needs(fence, needs), reply);
     step.end_answer(space, &prepared, validity, reply);
@@ -114,8 +116,9 @@ pub(crate) fn try_commit(
 }
 
 impl<'a> CommitRequest<'a> {
-    fn decode(self, space: &Keyspace<'_>) -> Outcome<(Box<RemoteCalls>, &'a [&'a [u8]])> {
-        let mut remote = Box::new(RemoteCalls::new(self.prepared_replies).ok_or(MALFORMED)?);
+    fn decode(self, space: &Keyspace<'_>) -> Outcome<(Box<CrossSlotRequests>, &'a [&'a [u8]])> {
+        let mut remote =
+            Box::new(CrossSlotRequests::new(self.participant_replies).ok_or(MALFORMED)?);
         if let Some(delegates) = self.prepare_record_slots {
             remote.prepare_record_slots =
                 Some(Keepers::read(delegates, space.slot).ok_or(MALFORMED)?);
@@ -139,34 +142,36 @@ impl CommitAttempt {
         space: &mut Keyspace<'_>,
         step: &TxnStep,
         prepared: &PrepareRecord,
-        remote: Box<RemoteCalls>,
+        remote: Box<CrossSlotRequests>,
         call: &[&[u8]],
     ) -> Self {
         let mut reply = space.new_client_reply(Vec::new());
-        space.remote_calls = Some(remote);
-        space.wait_attempt =
-            if step.is_for_woken_waiter() { WaitAttempt::TimedOut } else { WaitAttempt::NoWait };
+        space.cross_slot_requests = Some(remote);
+        let is_woken = step.is_for_woken_waiter();
+        space.wait_attempt = if is_woken { WaitAttempt::TimedOut } else { WaitAttempt::NoWait };
+        let is_grouped = step.may_use_all_group_slots;
         let mut run = |space: &mut Keyspace<'_>| {
-            let outcome =
-                prepared.context.run_within(space, |space| run_call(space, call, &mut reply));
-            let is_large = step.group_wide && reply.len() > grouped::PREPARE_BYTES_MAX;
+            let work = |space: &mut Keyspace<'_>| run_call(space, call, &mut reply);
+            let outcome = prepared.execution_context.run_in_context(space, work);
+            let is_large = is_grouped && reply.len() > grouped::PREPARE_BYTES_MAX;
             if is_large && space.rules().reports_large_replies() {
                 return Err(grouped::refuse_large_reply(space));
             }
             outcome
         };
-        let (outcome, key_usage) =
-            space.with_key_usage(step.initial_key_usage(prepared), |space| {
-                if step.group_wide { grouped::run_step(space, false, run) } else { run(space) }
-            });
+        let initial_usage = step.initial_key_usage(prepared);
+        let (outcome, key_usage) = space.with_key_usage(initial_usage, |space| {
+            if is_grouped { grouped::run_on_all_slots(space, false, run) } else { run(space) }
+        });
         let is_too_large =
             matches!(outcome, Err(Failure::NoMemory(_))) && space.working_memory() > 0;
-        let remote_requests = space.remote_calls.take().expect("it was put there");
-        Self { outcome, reply, remote_requests, key_usage, is_too_large }
+        let cross_slot_requests = space.cross_slot_requests.take().expect("it was put there");
+        Self { outcome, reply, cross_slot_requests, key_usage, is_too_large }
     }
 
-    /// Returns the time window in which the replies of all slots are valid. Ignores a slot whose clock is far ahead.
-    fn validity_window(&self, space: &Keyspace<'_>, step: &TxnStep) -> ValidityWindow {
+    /// Returns the period in which all of the transaction's keys are locked and none has expired, so that its replies
+    /// hold. Ignores a lock time from a clock that is far ahead.
+    fn reply_validity_window(&self, space: &Keyspace<'_>, step: &TxnStep) -> ValidityWindow {
         let mut others = step.params.unwrap_or_default().validity;
         if others.locked_at > space.unix_ms() + 2 * SKEW_MAX_MS {
             others.locked_at = 0;
@@ -174,26 +179,26 @@ impl CommitAttempt {
         others.intersect(validity_window(space, &self.key_usage))
     }
 
-    /// Returns a later timestamp with which the call must rerun, if any (`txn/dating`). Time must not go backwards
-    /// between scripts on the same keys.
+    /// Returns a later timestamp to rerun the transaction with, if its own is too old (`txn/dating`). Otherwise a
+    /// script could see an earlier time than the previous script on the same keys saw.
     fn retry_timestamp(
         &self,
         space: &Keyspace<'_>,
         prepared: &PrepareRecord,
         validity: ValidityWindow,
     ) -> Option<u64> {
-        let for_expiry = validity.expired_before_lock().then_some(validity.locked_at);
-        let for_script = (self.remote_requests.has_read_clock && !prepared.already_held_locks)
+        let for_expiry = validity.has_key_expired_before_lock().then_some(validity.locked_at);
+        let for_script = (self.cross_slot_requests.has_read_clock && !prepared.already_held_locks)
             .then(|| space.unix_ms());
-        for_expiry.max(for_script).filter(|&unix_ms| unix_ms > prepared.context.unix_ms())
+        for_expiry.max(for_script).filter(|&unix_ms| unix_ms > prepared.execution_context.unix_ms())
     }
 }
 
-/// Commits the transaction: keeps the call's writes in this slot, and records the decision for the other slots.
+/// Commits a transaction in its deciding slot: keeps the local writes, and stores the decision for other slots.
 fn commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
-    remote: &RemoteCalls,
+    remote: &CrossSlotRequests,
     outcome: Outcome<Reply>,
     reply: &mut Reply,
 ) -> Outcome {
@@ -205,7 +210,7 @@ fn commit(
     Ok(())
 }
 
-/// Stores the commit decision for the participant `slots`, and starts the response to the coordinator.
+/// Records that the transaction has committed in the participating `slots`, and writes the reply's header.
 pub(crate) fn record_commit(
     space: &mut Keyspace<'_>,
     transaction: &Transaction,
@@ -213,27 +218,27 @@ pub(crate) fn record_commit(
     reply: &mut Reply,
 ) -> Outcome {
     if !slots.is_empty() {
-        // The memory limits apply to the call's own data, but not to the decision record.
+        // Check the memory limits before storing the commit decision, so that only the command's own writes count.
         space.check_maxmemory()?;
         space.budget.check(space.tables().memory(), std::mem::take(&mut space.adds_data))?;
         let decision = [&transaction.to_bytes()[..], &bytes_of(&slots)].concat();
-        space.put_record(&decision_name(transaction.nonce), &decision, 0);
-        space.exempt_record_from_limit();
+        space.put_internal_record(&txn_decision_record_name(transaction.nonce), &decision, 0);
+        space.exempt_from_memory_limit();
     }
     write_commit_header(space, slots, reply);
     Ok(())
 }
 
-/// Runs a transaction's call, which may bundle the calls of several clients.
+/// Executes the body of a cross-group transaction: one client's command, or a batch from several clients.
 pub(crate) fn run_call(space: &mut Keyspace<'_>, call: &[&[u8]], reply: &mut Reply) -> Outcome {
     match Envelope::read(call) {
         Some(Envelope::MultiClientCalls(calls)) => run_batched_calls(space, calls, reply),
         Some(Envelope::ServeWaiters(id, pop @ [_, ..]))
-            if space.remote_calls.is_some() && space.rules().serves_guests() =>
+            if space.cross_slot_requests.is_some() && space.rules().serves_guests() =>
         {
             pop_and_serve_waiters(space, id, pop, reply)
         }
-        _ => space.call(call, reply),
+        _ => space.run_command(call, reply),
     }
 }
 
@@ -245,16 +250,18 @@ fn run_batched_calls(space: &mut Keyspace<'_>, calls: &[&[u8]], reply: &mut Repl
     for call in calls {
         let start = reply.len();
         let args = arguments.parse(call).ok_or(MALFORMED)?;
-        let outcome = awaited.run_checking_conflicts(space, |space| space.call(args, reply));
+        let outcome =
+            awaited.run_unless_key_is_awaited(space, |space| space.run_command(args, reply));
         reply.catch_error(start, outcome)?;
         atomicity::check_reply_limits(space, reply)?;
     }
     Ok(())
 }
 
-/// Returns a transaction's outcome (`RESOLVE`). Aborts it if undecided, once its lease ends or its coordinator asks.
+/// Handles `RESOLVE`, which asks whether a transaction committed. An undecided transaction is aborted if its lease has
+/// expired or its own coordinator is asking.
 pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -> Answer<'static> {
-    if let Some(decision) = space.record(&decision_name(transaction.nonce)) {
+    if let Some(decision) = space.internal_record(&txn_decision_record_name(transaction.nonce)) {
         let slots = decision.value().get(Transaction::BYTES..).and_then(slots_of);
         return Answer::Committed(slots.unwrap_or_default(), &[]);
     }
@@ -268,12 +275,12 @@ pub(crate) fn resolve_txn(space: &mut Keyspace<'_>, transaction: &Transaction) -
         prepared.remove(space);
         transfers::remove_uploaded_values(space, transaction.nonce);
     }
-    let fence = current_abort_fence(space);
-    // Prevent a commit by raising the slot's fence counter above the transaction's copy, which may be higher than the
-    // slot's if a recovery emptied the slot. Otherwise a later abort could make the two match.
+    let fence = txn_fence(space);
+    // A transaction commits only if its fencing number equals the slot's, so raise the slot's above it. Do so even if
+    // the slot's is lower (a recovery emptied the slot), or a later abort could make them equal.
     if (fence..NO_FENCE - 1).contains(&transaction.fence) {
-        space.put_record(&[FENCE_RECORD], &(transaction.fence + 1).to_le_bytes(), 0);
-        space.exempt_record_from_limit();
+        space.put_internal_record(&[TXN_FENCE_RECORD], &(transaction.fence + 1).to_le_bytes(), 0);
+        space.exempt_from_memory_limit();
     }
     Answer::Aborted
 }
@@ -284,11 +291,12 @@ pub(crate) fn forget_decision(
     it: &Transaction,
     reply: &mut Reply,
 ) -> Outcome {
-    space.record_cursor(&decision_name(it.nonce)).remove();
+    space.internal_record_cursor(&txn_decision_record_name(it.nonce)).remove();
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn current_abort_fence(space: &Keyspace<'_>) -> u64 {
-    space.record(&[FENCE_RECORD]).and_then(|record| take_word(&mut record.value())).unwrap_or(0)
+pub(crate) fn txn_fence(space: &Keyspace<'_>) -> u64 {
+    let record = space.internal_record(&[TXN_FENCE_RECORD]);
+    record.and_then(|record| take_word(&mut record.value())).unwrap_or(0)
 }

@@ -1,4 +1,4 @@
-//! Parses the RESP replies of other slots.
+//! Parses the RESP replies to the commands that a cross-slot command has sent to its other slots.
 
 use sunstar_base::decimal;
 

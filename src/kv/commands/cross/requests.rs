@@ -1,4 +1,4 @@
-//! Routes one command of a transaction to the slot of its key, which may be the primary slot or another.
+//! Routes a command of a cross-group transaction to its key's slot: the slot that decides the commit, or another.
 
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
@@ -9,7 +9,7 @@ use crate::calls::legacy::ScriptRequest;
 use crate::calls::remote::request_digest;
 use crate::calls::{Keyspace, Outcome};
 
-/// The reply to a request, or `None` if the target slot has not prepared it yet. Scripts get a guess instead.
+/// A command's reply, or `None` until its key's slot has run it in the prepare phase. A script then gets a guess.
 pub(super) type Response = Option<Vec<u8>>;
 
 /// Executes a single-key command in the slot of its key, `words[1]`.
@@ -30,24 +30,28 @@ pub(super) fn run_in_slot_of(
 }
 
 fn run_locally(space: &mut Keyspace<'_>, words: &[&[u8]]) -> Outcome<Response> {
-    let mut reply = space.inner_reply(Vec::new());
-    space.call(words, &mut reply)?;
+    let mut reply = space.new_nested_reply(Vec::new());
+    space.run_command(words, &mut reply)?;
     Ok(Some(reply.into_bytes()))
 }
 
-/// Executes a request for another slot of the primary slot's group. It runs in the committing log entry, so it need not
-/// be prepared.
-fn run_in_group(space: &mut Keyspace<'_>, slot: Slot, words: &[&[u8]]) -> Outcome<Response> {
-    if space.remote_calls.as_ref().is_some_and(|remote| remote.is_dry_run) {
+/// Executes a request for another slot in the group that decides the transaction. The request needs no prepare phase,
+/// because it runs in the same log entry as the commit.
+fn run_in_primary_group(
+    space: &mut Keyspace<'_>,
+    slot: Slot,
+    words: &[&[u8]],
+) -> Outcome<Response> {
+    if space.cross_slot_requests.as_ref().is_some_and(|remote| remote.is_dry_run) {
         return Ok(None);
     }
     if !space.tables().serves_slot(slot) {
         return Err(space.abort_group_txn_step());
     }
-    let remote = space.remote_calls.take();
+    let remote = space.cross_slot_requests.take();
     let response =
         space.in_scope(slot, Scope::of(space.scope.database), |space| run_locally(space, words));
-    space.remote_calls = remote;
+    space.cross_slot_requests = remote;
     response
 }
 
@@ -57,7 +61,7 @@ pub(super) fn request_from_slot(
     slot: Slot,
     words: &[&[u8]],
 ) -> Outcome<Response> {
-    let response = request_keeping_errors(space, slot, words)?;
+    let response = request_allowing_error_reply(space, slot, words)?;
     if let Some([b'-', text @ .., b'\r', b'\n']) = response.as_deref() {
         return Err(owned_error(String::from_utf8_lossy(text).into_owned()));
     }
@@ -65,24 +69,24 @@ pub(super) fn request_from_slot(
 }
 
 /// Like [`request_from_slot`], but returns an error reply as a normal response.
-pub(super) fn request_keeping_errors(
+pub(super) fn request_allowing_error_reply(
     space: &mut Keyspace<'_>,
     slot: Slot,
     args: &[&[u8]],
 ) -> Outcome<Response> {
-    let remote = space.remote_calls.as_ref();
+    let remote = space.cross_slot_requests.as_ref();
     let slot = match remote.and_then(|remote| remote.prepare_record_slots.as_ref()) {
         None => slot,
         Some(delegates) => match delegates.delegate_of(slot) {
             None => return Err(space.abort_group_txn_step()),
             Some(record_slot) if record_slot == delegates.primary() => {
-                return run_in_group(space, slot, args);
+                return run_in_primary_group(space, slot, args);
             }
             Some(record_slot) => record_slot,
         },
     };
     let bytes = args.iter().map(|word| size_of::<u32>() + word.len()).sum();
-    space.remote_calls.iter_mut().for_each(|remote| remote.request_bytes += bytes);
+    space.cross_slot_requests.iter_mut().for_each(|remote| remote.request_bytes += bytes);
     space.check_working_memory(0)?;
     let mut request = Vec::new();
     Scope::of(space.scope.database).write(&mut request);
@@ -90,7 +94,8 @@ pub(super) fn request_keeping_errors(
     for word in args {
         push_argument(&mut request, word);
     }
-    let remote = space.remote_calls.as_mut().expect("only a transaction across groups comes here");
+    let remote =
+        space.cross_slot_requests.as_mut().expect("only a transaction across groups comes here");
     if !space.is_in_script {
         return Ok(remote.request(slot, &request)?.map(<[u8]>::to_vec));
     }
@@ -103,7 +108,7 @@ pub(super) fn request_keeping_errors(
         ScriptRequest { database: space.scope.database, args, digest: request_digest(&request) };
     let response = response.or_else(|| remote.earlier_reply(slot, script_request.digest));
     if let Some(reply) = &response {
-        script_request.record_predictions(reply, &mut remote.reply_predictions);
+        script_request.predict_later_replies(reply, &mut remote.reply_predictor);
     }
-    Ok(response.or_else(|| script_request.predict_reply(&mut remote.reply_predictions)))
+    Ok(response.or_else(|| script_request.predict_reply(&mut remote.reply_predictor)))
 }

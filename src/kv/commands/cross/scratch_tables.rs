@@ -9,7 +9,7 @@ use crate::state::State;
 
 /// Validates a command's arguments by running it on an empty keyspace.
 pub(super) fn check_syntax(space: &Keyspace<'_>, args: Args<'_>) -> Outcome {
-    run_on_scratch(space, &mut State::new_scratch(space.tables().context()), |copies| {
+    run_on_scratch(space, &mut State::new_scratch(space.tables().log_context()), |copies| {
         copies.dispatch(args, &mut Reply::default())
     })
 }
@@ -20,8 +20,8 @@ pub(super) fn run_on_scratch<T>(
     state: &mut State,
     work: impl FnOnce(&mut Keyspace<'_>) -> T,
 ) -> T {
-    let mut copies =
-        Keyspace::for_write(state, space.base_dispatcher, Slot::default(), space.call_context());
+    let dispatcher = space.original_dispatcher;
+    let mut copies = Keyspace::for_write(state, dispatcher, Slot::default(), space.call_context());
     copies.scope = Scope { is_across: true, ..space.scope };
     (copies.chunk_owner, copies.is_in_script) = (space.chunk_owner, space.is_in_script);
     copies.working_memory_bytes = to_usize(space.used_bytes());

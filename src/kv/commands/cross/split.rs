@@ -1,8 +1,8 @@
-//! Splits a transaction's command that has a key outside the primary slot into *requests*, each for the keys of one slot.
+//! Splits a command of a cross-slot transaction into *requests*, each for the keys of one slot.
 //!
-//! `LMOVE` is a pop and a push, whatever the length of its lists. A trial run at the gateway splits commands in the
-//! same way, and has every reply. If the primary slot lacks a reply, it continues only to discover the next requests,
-//! and is then rolled back.
+//! `LMOVE`, for example, becomes a pop and a push, so no list is copied. The split runs either at the gateway, which
+//! has every request's reply, or in the slot that decides the transaction. If that slot lacks a reply, it continues
+//! only to find out which requests come next, and then rolls back.
 
 use sunstar_base::Slot;
 use sunstar_commands::Id;
@@ -21,7 +21,7 @@ use crate::commands::keys::sort;
 use crate::commands::streams::validate_group_read;
 use crate::commands::strings::mset::MsetArgs;
 
-/// Executes a command of which at least one key is outside the primary slot.
+/// Executes a transaction's command that has a key outside the slot that decides the commit (the primary slot).
 #[cold]
 pub(crate) fn run_cross_slot(
     space: &mut Keyspace<'_>,
@@ -35,8 +35,8 @@ pub(crate) fn run_cross_slot(
     let start = reply.len();
     let sorts_here = is_nonlocal_sort(space, args);
     let has_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]));
-    if sorts_here || !has_one_slot && !has_predictable_requests(args.id()) {
-        space.remote_calls.iter_mut().for_each(|remote| remote.needs_primary_slot = true);
+    if sorts_here || !has_one_slot && !can_split_without_reading(args.id()) {
+        space.cross_slot_requests.iter_mut().for_each(|it| it.should_run_in_primary_slot = true);
     }
     match args.id() {
         _ if sorts_here => multi_slot::run_on_fetched_values(space, args, reply),
@@ -50,11 +50,11 @@ pub(crate) fn run_cross_slot(
     Ok(())
 }
 
-/// Returns the handler that splits a command on several slots into commands on one. `None` if the command needs whole
-/// values.
+/// Returns the handler that splits a multi-slot command, such as `MGET`, into one command per slot. `None` if the
+/// command cannot be split, because it needs its keys' entire values in one place.
 pub(crate) fn per_slot_handler(id: Id) -> Option<Handler> {
     Some(match id {
-        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => sum_per_key,
+        Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH => run_per_key_and_sum_replies,
         Id::MGET => mget,
         Id::MSET | Id::MSETEX | Id::MSETNX => mset,
         Id::LMOVE | Id::BLMOVE | Id::RPOPLPUSH | Id::BRPOPLPUSH => move_element,
@@ -70,15 +70,15 @@ pub(crate) fn per_slot_handler(id: Id) -> Option<Handler> {
 /// Returns whether the command is a `SORT` that the slot of its source cannot execute by itself.
 pub(crate) fn is_nonlocal_sort(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     matches!(args.id(), Id::SORT | Id::SORT_RO)
-        && (sort::has_patterns(args) || sort::is_ordered_for_script(space, args))
+        && (sort::has_key_patterns(args) || sort::is_ordered_for_script(space, args))
 }
 
 /// Runs a `SORT` whose named keys are in this slot. Its patterns may still name keys of other slots.
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    if space.remote_calls.is_none() || !sort::has_patterns(args) {
+    if space.cross_slot_requests.is_none() || !sort::has_key_patterns(args) {
         return sort::sort(space, args, reply);
     }
-    // Stop tracking key changes: the commands into which the `SORT` is split send their own keyspace events.
+    // Avoid duplicate keyspace events: `SORT` runs here as several simpler commands, which send their own.
     let touches = space.tables_mut().events_mut().replace_key_changes(None);
     let outcome = run_cross_slot(space, args, reply);
     space.tables_mut().events_mut().replace_key_changes(touches);
@@ -86,11 +86,11 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 /// Returns whether a command's requests to its slots can be predicted without reading keys, which saves a round trip.
-const fn has_predictable_requests(id: Id) -> bool {
+const fn can_split_without_reading(id: Id) -> bool {
     match id {
         Id::DEL | Id::UNLINK | Id::EXISTS | Id::TOUCH | Id::MGET | Id::MSET | Id::MSETEX => true,
-        // A blocking pop's requests are known in advance: the gateway has found an element in the last key, and made
-        // that key's slot the transaction's primary slot.
+        // What a blocking pop asks of other slots depends on no reply. The gateway has already found an element in the
+        // last key, and runs the transaction in that key's slot.
         id => matches!(
             id,
             Id::BLPOP | Id::BRPOP | Id::BLMPOP | Id::BZPOPMIN | Id::BZPOPMAX | Id::BZMPOP
@@ -126,7 +126,11 @@ fn forward_to_slot(
     Ok(())
 }
 
-fn sum_per_key(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
+fn run_per_key_and_sum_replies(
+    space: &mut Keyspace<'_>,
+    args: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
     let (name, mut sum) = (uppercase_name(args), 0);
     for key in &args[1..] {
         sum += run_in_key_slot(space, &[&name, key])?.as_deref().map_or(0, parse_int);
@@ -205,7 +209,8 @@ fn move_member(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> O
 
 /// Adds an element that was removed from another key. This is not new data, so a full node accepts it.
 fn add_moved_element(space: &mut Keyspace<'_>, [name, key, element]: [&[u8]; 3]) -> Outcome {
-    // In a trial run, send an ordinary push: the gateway itself marks the element as moved, if its cluster version allows.
+    // A moved element needs a special push that a full node accepts. When the gateway runs the command on key copies,
+    // it marks the push itself if the cluster version allows, so an ordinary one will do.
     if !space.rules().carries_elements() || space.trial_run_state.is_some() {
         return run_in_key_slot(space, &[name, key, element]).map(drop);
     }
@@ -228,7 +233,7 @@ fn pop_first_nonempty<const FIRST: usize>(
     let keys: Vec<_> = args.keys().collect();
     let mut chosen = None;
     for &key in &keys {
-        if should_pop_from(space, args, key)? {
+        if should_pop_from_key(space, args, key)? {
             chosen = Some(key);
             break;
         }
@@ -245,7 +250,7 @@ fn pop_first_nonempty<const FIRST: usize>(
 }
 
 /// Returns whether the pop should use `key`. A client that was blocked skips keys of the wrong type.
-fn should_pop_from(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Outcome<bool> {
+fn should_pop_from_key(space: &mut Keyspace<'_>, args: Args<'_>, key: &[u8]) -> Outcome<bool> {
     if !space.rules().skips_keys_of_other_types() {
         return Ok(run_in_key_slot(space, &[b"EXISTS", key])?
             .is_some_and(|response| parse_int(&response) > 0));
@@ -267,7 +272,7 @@ fn read_streams(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> 
         let name = uppercase_name(args);
         let request = [&[&name[..]], options, &[key, id]].concat();
         let response = match run_in_slot_of(space, key, &request) {
-            // After blocking, the only possible new error is a wrong type, and the reader skips such keys.
+            // An error after `XREAD` has blocked can only mean that the key's type changed, so skip that key.
             Err(Failure::Error(_))
                 if space.wait_attempt == WaitAttempt::TimedOut && args.id() == Id::XREAD =>
             {

@@ -13,11 +13,11 @@ use super::prepared::PrepareRecord;
 use crate::commands::describe::describe_all;
 use crate::state::transactions::transaction_of;
 
-pub(crate) fn collect_txn_traces(
+pub(crate) fn describe_unfinished_txns(
     tables: &SlotTables,
 ) -> impl Iterator<Item = (Transaction, Trace)> {
     tables.unfinished_txn_records().flat_map(|(slots, is_prepared, record)| {
-        let bytes = record.text().unwrap_or_default().bytes();
+        let bytes = record.as_string().unwrap_or_default().bytes();
         let traces = if is_prepared {
             PrepareRecord::decode(&bytes, None).map(|it| describe_prepare_record(&it, &slots))
         } else {
@@ -28,11 +28,11 @@ pub(crate) fn collect_txn_traces(
     })
 }
 
-/// Summarizes a prepare record for recovery: one item for its slot or range, and one per other slot that it writes.
+/// Describes a prepared transaction for an operator: one item for `slots`, and one per other slot that it writes.
 fn describe_prepare_record(prepared: &PrepareRecord, slots: &RangeInclusive<Slot>) -> Vec<Trace> {
     let mut writes = BTreeMap::<_, Vec<u8>>::new();
     for part in prepared.all_writes(*slots.start()) {
-        writes.entry(part.slot).or_default().extend_from_slice(part.writes);
+        writes.entry(part.slot).or_default().extend_from_slice(part.encoded_writes);
     }
     let traces = writes.into_iter().map(|(first, writes)| {
         let last = if first == *slots.start() { *slots.end() } else { first };

@@ -1,14 +1,14 @@
-//! Internal requests that store a value moved from another slot, or remove its source key. They are not in the command
-//! table, so no other call can contain them. Each includes the client's command, for keyspace events.
+//! Internal commands with which `RENAME` and the like store a value in another slot, or remove its source key. They are
+//! not in the command table, so clients cannot nest them. Each carries the client's command, for keyspace events.
 //!
-//! A small value is sent inline. A larger one is first uploaded in chunks (*staged*) to a record, which is then renamed.
+//! A small value is sent inline. A larger one is uploaded in chunks (*staged*) under a temporary name, then renamed.
 
 use sunstar_base::Slot;
-use sunstar_commands::{Command, EventRule, Flags};
+use sunstar_commands::{Command, Flags, KeyspaceEventRule};
 use sunstar_store::collection::ValueFormat;
 use sunstar_store::indexes::LockMode;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::{STAGED_DATA_PREFIX, staged_value_name};
+use sunstar_store::table::records::{CHUNKED_TRANSFER_PREFIX, temp_txn_value_record_name};
 use sunstar_txn::encoding::take_word;
 
 use crate::calls::call::Call;
@@ -16,14 +16,14 @@ use crate::calls::failure::MALFORMED;
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 use crate::commands::notifications;
 
-/// The request `INSTALL key times form value command…`, which stores a value from another slot. `times`: the source
-/// slot's time and the expiry. `form`: the value's encoding, [`UPLOADED_VALUE_ENCODING`] if `value` names a record, or empty to
-/// remove the key.
+/// The internal request `INSTALL key times form value command…`, which stores a value moved from another slot. `times`
+/// holds the source's clock reading and the key's expiry. `form` is the value's encoding, or
+/// [`UPLOADED_VALUE_ENCODING`] if `value` names an earlier upload, or empty to remove the key.
 pub(crate) const STORE_VALUE_REQUEST: &[u8] = b"INSTALL";
 pub(crate) const UPLOADED_VALUE_ENCODING: &[u8] = b"staged";
 
 /// The internal request `VACATE key command…`, which removes the source key of a value moved to another slot.
-pub(crate) const REMOVE_SOURCE_REQUEST: &[u8] = b"VACATE";
+pub(crate) const REMOVE_KEY_REQUEST: &[u8] = b"VACATE";
 
 /// `CARRY command key element`: a push or `SADD` of an element moved from another slot. Gateways send it once cluster
 /// version 6 is active, even if the receiving group has not adopted that version yet.
@@ -31,7 +31,7 @@ pub(crate) const ADD_ELEMENT_REQUEST: &[u8] = b"CARRY";
 
 pub(super) fn is_transfer_request(space: &Keyspace<'_>, call: Call<'_>) -> bool {
     call.command.is_none()
-        && matches!(call.args[0], STORE_VALUE_REQUEST | REMOVE_SOURCE_REQUEST | ADD_ELEMENT_REQUEST)
+        && matches!(call.args[0], STORE_VALUE_REQUEST | REMOVE_KEY_REQUEST | ADD_ELEMENT_REQUEST)
         && space.rules().has_rehearsals()
 }
 
@@ -47,12 +47,13 @@ pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut 
     }
     space.in_scope(space.slot, call.scope, |space| match *call.args {
         [STORE_VALUE_REQUEST, key, times, form, value, ref command @ ..] => {
-            let args = check(space, key, command)?;
+            let args = check_and_parse(space, key, command)?;
             let entry = decode_moved_value(space, form, value)?;
             store_moved_value(space, key, entry.as_ref(), times, args)
         }
-        [REMOVE_SOURCE_REQUEST, key, ref command @ ..] => {
-            if let EventRule::Rename(label, _) = check(space, key, command)?.command.event {
+        [REMOVE_KEY_REQUEST, key, ref command @ ..] => {
+            let args = check_and_parse(space, key, command)?;
+            if let KeyspaceEventRule::Rename(label, _) = args.command.event {
                 let database = space.scope.database;
                 space.tables_mut().events_mut().add_key_event(label, database, key);
             }
@@ -68,13 +69,13 @@ pub(crate) fn run_request(space: &mut Keyspace<'_>, call: Call<'_>, reply: &mut 
 fn add_moved_element(space: &mut Keyspace<'_>, command: &[&[u8]], reply: &mut Reply) -> Outcome {
     let [b"LPUSH" | b"RPUSH" | b"SADD", _, _] = *command else { return Err(MALFORMED) };
     let adds_data = space.adds_data;
-    let outcome = space.call(command, reply);
+    let outcome = space.run_command(command, reply);
     space.adds_data = adds_data;
     outcome
 }
 
 /// Checks that `key` is accessible and unlocked, and parses `all` as the client's command that moves the value.
-fn check<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Outcome<Args<'a>> {
+fn check_and_parse<'a>(space: &Keyspace<'_>, key: &[u8], all: &'a [&'a [u8]]) -> Outcome<Args<'a>> {
     space.check_key(key)?;
     space.check_key_lock(key, LockMode::Exclusive)?;
     let command = all.first().and_then(|name| Command::by_name(name));
@@ -91,14 +92,15 @@ fn decode_moved_value(
     sunstar_meter::charge_bytes(30, value.len());
     match form {
         [] => Ok(None),
-        UPLOADED_VALUE_ENCODING if value.first() == Some(&STAGED_DATA_PREFIX) => {
-            let (entry, before) = (space.record(value).cloned(), space.tables().journal_bytes());
+        UPLOADED_VALUE_ENCODING if value.first() == Some(&CHUNKED_TRANSFER_PREFIX) => {
+            let (entry, before) =
+                (space.internal_record(value).cloned(), space.tables().journal_bytes());
             let entry = entry.ok_or(MALFORMED)?;
-            // Empty the uploaded value's record instead of removing it, because cleanup stops at the first missing record.
-            space.put_record(value, &[], 0);
+            // Leave an empty record: cleanup deletes uploaded values in order, and a gap would make it miss the rest.
+            space.put_internal_record(value, &[], 0);
             let journaled = space.tables().journal_bytes() - before;
-            let shared = entry.shared_value_memory().under(space.rules());
-            space.tables_mut().discount_moved_value(shared.min(journaled));
+            let shared = entry.shared_value_memory().bytes_for(space.rules());
+            space.tables_mut().subtract_journal_bytes(shared.min(journaled));
             Ok(Some(entry))
         }
         &[flags] => {
@@ -127,19 +129,16 @@ fn store_moved_value(
         }
         Ok(())
     };
-    if space.tables().event_recorder().records_key_events() {
-        notifications::run_recording_events(space, args, put)
-    } else {
-        put(space)
-    }
+    let records_events = space.tables().event_recorder().records_key_events();
+    if records_events { notifications::run_recording_events(space, args, put) } else { put(space) }
 }
 
 /// Removes the temporary records of the values that a transaction uploaded to the slot. They are numbered without gaps.
 pub(crate) fn remove_uploaded_values(space: &mut Keyspace<'_>, nonce: u64) {
-    for name in (0..).map(|number| staged_value_name(nonce, number)) {
-        if space.record(&name).is_none() {
+    for name in (0..).map(|number| temp_txn_value_record_name(nonce, number)) {
+        if space.internal_record(&name).is_none() {
             return;
         }
-        space.record_cursor(&name).remove();
+        space.internal_record_cursor(&name).remove();
     }
 }

@@ -18,11 +18,11 @@ use crate::planted::{PlantedBug, is_planted};
 #[derive(Clone, Copy)]
 pub(crate) struct TxnStep {
     pub(crate) transaction: Transaction,
-    /// The transaction's lock queue ticket and proposed timestamp. `None` before cluster version 5, and from older
-    /// Rust clients.
+    /// The timestamp that the coordinator proposes for the transaction, and its ticket for waiting in lock queues.
+    /// `None` before cluster version 5, and from older Rust clients.
     pub(crate) params: Option<StepParams>,
     /// Whether the transaction step may use all slots of its group.
-    pub(crate) group_wide: bool,
+    pub(crate) may_use_all_group_slots: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -31,55 +31,54 @@ pub(crate) enum StepRejection {
     /// The transaction saw a key as expired that has not yet expired by this group's clock.
     ClockBehind,
     /// The transaction cannot be prepared for the whole group at once, so each slot must be prepared separately.
-    NeedsPerSlotSteps,
-    /// The replies are too large for the transaction to be prepared for the whole group at once.
-    LargeReply,
+    MustPrepareEachSlot,
+    /// The commands' replies are too large for a single prepare request to cover all of the group's slots.
+    ReplyTooLarge,
 }
 
 impl TxnStep {
     pub(crate) fn new(
-        StepHeader { transaction, params, covers_group }: StepHeader,
+        StepHeader { transaction, params, covers_all_slots_in_group }: StepHeader,
         rules: Rules,
     ) -> Self {
         let params = params.filter(|_| rules.has_transaction_terms());
-        Self { transaction, params, group_wide: covers_group }
+        Self { transaction, params, may_use_all_group_slots: covers_all_slots_in_group }
     }
 
     pub(crate) fn is_for_woken_waiter(&self) -> bool {
-        self.params.is_some_and(|params| params.is_woken)
+        self.params.is_some_and(|params| params.was_blocked)
     }
 
     pub(crate) fn queue_position(&self, space: &Keyspace<'_>) -> QueuePosition {
         let Transaction { since, nonce, .. } = self.transaction;
-        let ticket = self.params.map_or(lock_queue_ticket(since, nonce), |it| it.ticket);
+        let ticket = self.params.map_or(lock_queue_ticket(since, nonce), |it| it.lock_queue_ticket);
         QueuePosition::for_ticket(space.tables(), space.slot, ticket)
     }
 
     /// Returns the initial lock-tracking state for the transaction's commands. A transaction that locks a slot range
     /// has waited for existing locks, and ignores keys reserved later for blocked clients.
     pub(crate) fn initial_key_usage(&self, prepared: &PrepareRecord) -> KeyUsage {
-        let priority = (self.is_for_woken_waiter() || prepared.last_slot.is_some())
+        let priority = (self.is_for_woken_waiter() || prepared.locked_range_end.is_some())
             .then_some(self.transaction.since);
-        let lock_requester = LockRequester { owner: Some(self.transaction.nonce), priority };
+        let lock_requester = LockRequester { owner_id: Some(self.transaction.nonce), priority };
         let all_slots =
             prepared.already_held_locks.then_some(KeyLock::of_all_slots(LockMode::Exclusive));
         let owned_locks =
             prepared.locked_keys.clone().unwrap_or_else(|| all_slots.into_iter().collect());
-        KeyUsage { lock_requester, owned_locks, ..KeyUsage::new(LockBehavior::Transaction) }
+        KeyUsage { lock_requester, owned_locks, ..KeyUsage::new(LockBehavior::WaitAndLockKeys) }
     }
 
     /// Gives the prepare record the coordinator's proposed timestamp, unless the clock skew is too large. Returns
     /// whether the record now has that timestamp.
     pub(crate) fn set_time(&self, space: &Keyspace<'_>, prepared: &mut PrepareRecord) -> bool {
-        let Some(params) = self.params.filter(|_| !is_planted(PlantedBug::OwnDates)) else {
-            return false;
-        };
-        if params.is_within_skew(space.unix_ms())
-            || params.timestamp_confirmed && self.transaction.home == space.slot
+        let params = self.params.filter(|_| !is_planted(PlantedBug::OwnDates));
+        let Some(params) = params else { return false };
+        if params.is_clock_skew_acceptable(space.unix_ms())
+            || params.is_timestamp_confirmed && self.transaction.home == space.slot
         {
-            prepared.context.set_wall_clock_ms(params.timestamp);
+            prepared.execution_context.set_unix_ms(params.timestamp);
         }
-        prepared.context.unix_ms() == params.timestamp
+        prepared.execution_context.unix_ms() == params.timestamp
     }
 
     /// Returns why the transaction's commands must be rejected, if they must, such as for a lock conflict. Otherwise,
@@ -93,14 +92,14 @@ impl TxnStep {
     ) -> Option<StepRejection> {
         match usage.lock_conflict.get().filter(|it| it.owner != 0) {
             Some(conflict) => Some(StepRejection::Locked(conflict)),
-            None if usage.group_txn_step.as_ref().is_some_and(|it| it.has_large_reply) => {
-                Some(StepRejection::LargeReply)
+            None if usage.group_txn_step.as_ref().is_some_and(|it| it.is_reply_too_large) => {
+                Some(StepRejection::ReplyTooLarge)
             }
-            None if self.group_wide && self.needs_per_slot_steps(space, &usage) => {
-                Some(StepRejection::NeedsPerSlotSteps)
+            None if self.may_use_all_group_slots && self.must_prepare_each_slot(space, &usage) => {
+                Some(StepRejection::MustPrepareEachSlot)
             }
             None if self.params.is_some()
-                && prepared.context.saw_premature_expiry(space, &usage) =>
+                && prepared.execution_context.saw_live_key_as_expired(space, &usage) =>
             {
                 Some(StepRejection::ClockBehind)
             }
@@ -109,17 +108,17 @@ impl TxnStep {
         }
     }
 
-    /// Returns whether the transaction must be prepared slot by slot: preparing the whole group was aborted, or used a
-    /// slot locked by another of its prepare records. A migration can put two such records into one group, and neither
-    /// would see the other's writes.
-    fn needs_per_slot_steps(&self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
+    /// Returns whether the transaction must be prepared with one request per slot instead of one per group. That is so
+    /// if the group-wide request gave up, or used a slot that the transaction has prepared separately. A slot migration
+    /// can bring two such prepares into one group, where neither would see the other's writes.
+    fn must_prepare_each_slot(&self, space: &Keyspace<'_>, usage: &KeyUsage) -> bool {
         let is_kept_elsewhere = |slot| {
             let mut locks =
                 space.tables().locks_of(slot, LockKind::Prepared, self.transaction.nonce);
-            locks.any(|lock| lock.record_slot != space.slot)
+            locks.any(|lock| lock.stored_in_slot != space.slot)
                 && !is_planted(PlantedBug::KeepersShareGroup)
         };
-        usage.group_txn_step.as_ref().is_some_and(|it| it.needs_per_slot_steps)
+        usage.group_txn_step.as_ref().is_some_and(|it| it.must_prepare_each_slot)
             || usage.keys.borrow().iter().any(|key| key.slot().is_none_or(is_kept_elsewhere))
     }
 
@@ -134,20 +133,21 @@ impl TxnStep {
         locked.extend(usage.keys.into_inner());
         KeyLock::normalize(locked);
         // There were too many keys, so their locks were escalated to whole slots.
-        if self.group_wide && locked.iter().any(|key| key.covers_whole_slot()) {
-            return Err(StepRejection::NeedsPerSlotSteps);
+        if self.may_use_all_group_slots && locked.iter().any(|key| key.covers_whole_slot()) {
+            return Err(StepRejection::MustPrepareEachSlot);
         }
         let (tables, position) = (space.tables(), self.queue_position(space));
         for &key in &*locked {
-            // A lock escalated to the whole slot covers keys that have not been checked for conflicts yet.
+            // Many key locks may have been merged into a slot lock. It covers more keys, so check for conflicts again.
             let is_whole_slot =
-                key.exclusive() == KeyLock::of_slot(space.slot, LockMode::Exclusive);
+                key.exclusive() == KeyLock::of_whole_slot(space.slot, LockMode::Exclusive);
             let holder = is_whole_slot.then(|| {
                 LockRequester { priority: Some(0), ..usage.lock_requester }
-                    .blocking_lock(tables, key)
+                    .conflicting_lock(tables, key)
             });
-            let waiter = (!self.is_for_woken_waiter() && !key.is_within(&usage.owned_locks))
-                .then(|| position.conflict_ahead(tables, key));
+            let waiter = (!self.is_for_woken_waiter()
+                && !key.is_covered_by_any(&usage.owned_locks))
+            .then(|| position.conflict_ahead(tables, key));
             let conflict = holder.flatten().or(waiter.flatten());
             conflict.map_or(Ok(()), |it| Err(StepRejection::Locked(it)))?;
         }
@@ -167,19 +167,18 @@ impl TxnStep {
                 reject(space, &Answer::Busy(is_holder_older), it, reply)
             }
             StepRejection::ClockBehind => write_answer(reply, &Answer::Busy(false)),
-            StepRejection::NeedsPerSlotSteps => write_answer(reply, &Answer::Foreign),
-            StepRejection::LargeReply => {
+            StepRejection::MustPrepareEachSlot => write_answer(reply, &Answer::Foreign),
+            StepRejection::ReplyTooLarge => {
                 reply.push_raw(REPLY_TOO_LARGE);
                 Ok(())
             }
         }
     }
 
-    /// Writes the start of a `Needs` or `Receipt` response to the transaction's coordinator. [`Self::end_answer`] must
-    /// follow.
+    /// Starts a `Needs` or `Receipt` response to the coordinator. [`Self::end_answer`] must then add its timestamps.
     pub(crate) fn begin_answer(&self, answer: &Answer<'_>, reply: &mut Reply) {
         let mut bytes = answer.to_bytes();
-        bytes[0] |= self.params.map_or(0, |_| StepTimes::PRESENT_BIT);
+        bytes[0] |= self.params.map_or(0, |_| StepTimes::HAS_TIMESTAMPS_BIT);
         reply.push_raw(&bytes);
     }
 
@@ -191,17 +190,18 @@ impl TxnStep {
         reply: &mut Reply,
     ) {
         if self.params.is_some() {
-            let times =
-                StepTimes { now: space.unix_ms(), ran_at: prepared.context.unix_ms(), validity };
+            let (now, ran_at) = (space.unix_ms(), prepared.execution_context.unix_ms());
+            let times = StepTimes { now, ran_at, validity };
             reply.push_raw(&times.to_bytes());
         }
     }
 }
 
-/// Returns the time window in which a transaction's replies are valid: from locking its keys until one expires.
+/// Returns the period from when a transaction locked its keys until the first key expires. Its replies hold only then.
 pub(crate) fn validity_window(space: &Keyspace<'_>, usage: &KeyUsage) -> ValidityWindow {
-    let has_new_keys = usage.keys.borrow().iter().any(|key| !key.is_within(&usage.owned_locks));
+    let has_new_keys =
+        usage.keys.borrow().iter().any(|key| !key.is_covered_by_any(&usage.owned_locks));
     let locked_at = if has_new_keys { space.unix_ms() } else { 0 };
     let (_, expiry) = usage.nearest_expiries.get();
-    ValidityWindow { locked_at, expiry, is_dated: usage.has_read_clock.get() }
+    ValidityWindow { locked_at, expiry, needs_exact_time: usage.has_read_clock.get() }
 }

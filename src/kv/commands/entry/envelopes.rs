@@ -2,7 +2,11 @@
 
 use sunstar_store::indexes::{KeyLock, LockKind};
 use sunstar_txn::Transaction;
-use sunstar_txn::envelope::{LockCall, StepCall};
+use sunstar_txn::envelope::LockCall;
+use sunstar_txn::envelope::StepCall::{
+    self, Abort, AcquirePipelineLock, Commit, CommitPrepared, Prepare, PrepareCommands,
+    ReleasePipelineLock, RemoveDecision, ResolveDecision, RunIfKeysInGroup, TryExecute,
+};
 
 use crate::calls::failure::MALFORMED;
 use crate::calls::{Keyspace, Outcome, Reply};
@@ -15,7 +19,7 @@ use crate::commands::transactions::once;
 use crate::commands::trial_run::prepare;
 use crate::locks::queue::{self, WantedLocks};
 
-/// Runs a request of a transaction's coordinator. It is malformed if the cluster version lacks it or the slot is wrong.
+/// Runs a two-phase commit request. Rejects it if the cluster version is too old for it, or it is in the wrong slot.
 pub(super) fn run_txn_step(
     space: &mut Keyspace<'_>,
     step: &StepCall<'_>,
@@ -24,43 +28,44 @@ pub(super) fn run_txn_step(
     let (rules, slot) = (space.rules(), space.slot);
     let txn_step = |header| TxnStep::new(header, rules);
     let is_primary = |transaction: Transaction| transaction.home == slot;
-    if step.header().is_some_and(|it| it.covers_group) && !rules.prepares_groups() {
+    if step.header().is_some_and(|it| it.covers_all_slots_in_group) && !rules.prepares_groups() {
         return Err(MALFORMED);
     }
     match *step {
-        StepCall::RunIfLocal(call) => local::run_in_one_group(space, call, reply),
-        StepCall::LockPipeline(nonce, keys) if !rules.locks_keys() => {
+        RunIfKeysInGroup(call) => local::run_in_one_group(space, call, reply),
+        AcquirePipelineLock(nonce, keys) if !rules.locks_keys() => {
             slot_locks::lock_available_keys(space, nonce, keys, reply)
         }
-        StepCall::UnlockPipeline(nonce) => pipelines::release_lock(space, nonce, reply),
-        StepCall::Try { header, locks_primary, votes: prepared_replies, delegates, call }
-            if is_primary(header.transaction) =>
-        {
-            let prepare_record_slots = header.covers_group.then_some(delegates);
-            let work = primary::CommitRequest { prepared_replies, prepare_record_slots, call };
-            primary::try_commit(space, txn_step(header), locks_primary, work, reply)
+        ReleasePipelineLock(nonce) => pipelines::release_lock(space, nonce, reply),
+        TryExecute {
+            header,
+            locks_primary_slot_keys,
+            prepare_results: participant_replies,
+            delegate_slots,
+            call,
+        } if is_primary(header.transaction) => {
+            let prepare_record_slots = header.covers_all_slots_in_group.then_some(delegate_slots);
+            let work = primary::CommitRequest { participant_replies, prepare_record_slots, call };
+            primary::try_commit(space, txn_step(header), locks_primary_slot_keys, work, reply)
         }
-        StepCall::PrepareCommands(header, requests, extent) => {
-            participant::prepare(space, &txn_step(header), requests, extent, reply)
+        PrepareCommands(header, requests, slots_to_lock) => {
+            participant::prepare(space, &txn_step(header), requests, slots_to_lock, reply)
         }
-        StepCall::Prepare(header, body, extent) if rules.has_rehearsals() => {
-            prepare::prepare(space, &txn_step(header), body, extent, reply)
+        Prepare(header, body, slots_to_lock) if rules.has_rehearsals() => {
+            prepare::handle_prepare_request(space, &txn_step(header), body, slots_to_lock, reply)
         }
-        StepCall::Commit { header, written, commit_calls, body, extent }
+        Commit { header, other_written_slots, calls_to_run_at_commit, body, slots_to_lock }
             if rules.has_rehearsals() && is_primary(header.transaction) =>
         {
-            prepare::commit(space, &txn_step(header), [written, commit_calls, body], extent, reply)
+            let parts = [other_written_slots, calls_to_run_at_commit, body];
+            prepare::commit(space, &txn_step(header), parts, slots_to_lock, reply)
         }
-        StepCall::CommitPrepared(it) => {
-            participant::commit_prepared(space, &it).map(|()| reply.ok())
-        }
-        StepCall::Abort(it) => participant::abort(space, &it, reply),
-        StepCall::ResolveDecision(it) if is_primary(it) => {
+        CommitPrepared(it) => participant::commit_prepared(space, &it).map(|()| reply.ok()),
+        Abort(it) => participant::abort(space, &it, reply),
+        ResolveDecision(it) if is_primary(it) => {
             write_answer(reply, &primary::resolve_txn(space, &it))
         }
-        StepCall::RemoveDecision(it) if is_primary(it) => {
-            primary::forget_decision(space, &it, reply)
-        }
+        RemoveDecision(it) if is_primary(it) => primary::forget_decision(space, &it, reply),
         _ => Err(MALFORMED),
     }
 }
@@ -72,8 +77,8 @@ pub(super) fn run_lock_call(
 ) -> Outcome {
     let (slot, arrival_index) = (space.slot, space.log_origin.log_position.index.0);
     match *call {
-        LockCall::QueueCommands(ticket, keys) | LockCall::QueueForLock(ticket, keys) => {
-            let is_command = matches!(call, LockCall::QueueCommands(..));
+        LockCall::QueueUntilUnlocked(ticket, keys) | LockCall::QueueForLock(ticket, keys) => {
+            let is_command = matches!(call, LockCall::QueueUntilUnlocked(..));
             let kind = if is_command { LockKind::QueuedCommand } else { LockKind::QueuedLock };
             let wanted = WantedLocks::decode(keys).ok_or(MALFORMED)?;
             let answer =
@@ -84,16 +89,24 @@ pub(super) fn run_lock_call(
             queue::dequeue(space.tables_mut(), slot, ticket);
             reply.ok();
         }
-        LockCall::Acquire { nonce, queue_ticket: ticket, keys, repeated_keys } => {
-            let list = |bytes| KeyLock::read_list(bytes).ok_or(MALFORMED);
-            pipelines::take_locks(space, nonce, ticket, list(keys)?, &list(repeated_keys)?, reply);
+        LockCall::Acquire { lock_id, queue_entry_id: ticket, keys, repeated_keys } => {
+            let list = |bytes| KeyLock::decode_list(bytes).ok_or(MALFORMED);
+            pipelines::take_locks(
+                space,
+                lock_id,
+                ticket,
+                list(keys)?,
+                &list(repeated_keys)?,
+                reply,
+            );
         }
         LockCall::WaitForOnceResult { id, remaining_ms, token, sequence } => {
             let ready = once::would_skip_command(space, token, sequence).then_some(0);
             blocking::write_watch_reply(space, id, remaining_ms, ready, reply);
         }
-        LockCall::WaitForKeys { id, waiting_since, remaining_ms: left_ms, command } => {
-            let ready = blocking::watch(space, id, waiting_since, left_ms == 0, command)?;
+        LockCall::WaitForKeys { id, waiting_since, remaining_ms: left_ms, call: command } => {
+            let ready =
+                blocking::begin_or_renew_watch(space, id, waiting_since, left_ms == 0, command)?;
             blocking::write_watch_reply(space, id, left_ms, ready, reply);
         }
         LockCall::CancelWait(id) => {

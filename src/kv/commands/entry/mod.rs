@@ -8,10 +8,15 @@ mod staged_acl;
 use sunstar_base::Slot;
 use sunstar_base::stage::{OPERATIONS, Owner, STAGE};
 use sunstar_txn::Step;
-use sunstar_txn::envelope::{CallArgs, Envelope, StepCall};
+use sunstar_txn::envelope::StepCall::{
+    Malformed, ReadAfterLockRelease, ReadForTrialRun, ReadKeyVersion, ReadWithKeyVersion,
+    ReadWithLastChangeIndex, RunIfKeysInGroup, RunUnderLock,
+};
+use sunstar_txn::envelope::{CallArgs, Envelope};
 
 use super::blocking;
-use super::cross::{local, lock_free_reads, pipelines};
+use super::cross::lock_free_reads::{self, read_with_last_change_index, read_with_version_hash};
+use super::cross::{local, pipelines};
 use super::dispatch::run_command;
 use super::native::operations;
 use super::scripts::by_hash;
@@ -54,7 +59,7 @@ pub(crate) fn execute(
     space.start_work_meter();
     let outcome = match Arguments::new().parse(call) {
         None => Err(MALFORMED),
-        Some(args) if space.rolls_back_on_limit() => {
+        Some(args) if space.rolls_back_if_over_limit() => {
             atomicity::run_atomically(&mut space, &mut reply, |space, reply| {
                 unwrap_and_run(space, args, reply)
                     .and_then(|()| stage::store_long_reply(space, reply))
@@ -71,8 +76,8 @@ pub(crate) fn execute(
     Ok(status)
 }
 
-/// Executes a read in `slot`. A call that may write gets `UnknownCommand`. With `WrongSlot`, the returned bytes list
-/// the locks to wait for.
+/// Executes a read-only call in `slot`, and returns a status and bytes. The status is `UnknownCommand` if the call may
+/// write. If it is `WrongSlot`, the bytes list the key locks that the client must wait for.
 pub(crate) fn execute_read(
     state: &State,
     slot: Slot,
@@ -81,7 +86,7 @@ pub(crate) fn execute_read(
     origin: GroupLogPosition,
     limits: &Limits,
 ) -> (Status, Vec<u8>) {
-    if let Some(answer) = lock_free_reads::get_with_change_index(state, origin, slot, call) {
+    if let Some(answer) = lock_free_reads::get_with_last_change_index(state, origin, slot, call) {
         return (Status::Ok, answer);
     }
     let answer = answer_read(state, slot, owner, call, origin, limits);
@@ -110,9 +115,8 @@ fn answer_read(
         return (Status::Ok, chunk);
     }
     let mut envelope = Envelope::read(args);
-    if let Some(Envelope::TxnStep(
-        step @ (StepCall::TrialRead(..) | StepCall::Malformed(Some(Step::Ask))),
-    )) = &envelope
+    if let Some(Envelope::TxnStep(step @ (ReadForTrialRun(..) | Malformed(Some(Step::Ask))))) =
+        &envelope
     {
         let outcome = query_handler::handle_queries(&mut space, step, &mut reply);
         return finish_read(&space, outcome, reply);
@@ -135,14 +139,14 @@ fn answer_read(
     let args = match (opened, step) {
         (Err(failure), _) => return finish_reply(&space, Err(failure), reply),
         (Ok(args), None) => args,
-        (_, Some(StepCall::RunIfLocal(call))) => space.maybe_track_reads(call),
-        (_, Some(StepCall::Read(call) | StepCall::ReadVersion(call) | StepCall::ReadAge(call))) => {
-            call
-        }
-        (_, Some(StepCall::ReadAfter { awaited_locks, call })) => {
-            match awaited_locks.map_or(Ok(None), |awaited_locks| {
-                pipelines::check_older_pipeline_locks(&space, awaited_locks)
-            }) {
+        (_, Some(RunIfKeysInGroup(call))) => space.maybe_track_reads(call),
+        (
+            _,
+            Some(ReadWithKeyVersion(call) | ReadKeyVersion(call) | ReadWithLastChangeIndex(call)),
+        ) => call,
+        (_, Some(ReadAfterLockRelease { awaited_pipeline_locks, call })) => {
+            let check = |known| pipelines::check_older_pipeline_locks(&space, known);
+            match awaited_pipeline_locks.map_or(Ok(None), check) {
                 Ok(None) => call,
                 Ok(Some(answer)) => return (Status::Ok, answer),
                 Err(failure) => return finish_reply(&space, Err(failure), reply),
@@ -156,31 +160,32 @@ fn answer_read(
     }
     space.start_work_meter();
     let mut outcome = match step {
-        Some(StepCall::RunIfLocal(_)) => local::try_locally(&mut space, call, &mut reply).map(drop),
-        Some(StepCall::ReadAge(_)) => lock_free_reads::read_age(&mut space, call, &mut reply),
-        Some(StepCall::Read(_)) => {
-            lock_free_reads::read_with_version_hash(&mut space, call, true, &mut reply)
+        Some(RunIfKeysInGroup(_)) => {
+            local::try_in_one_group(&mut space, call, &mut reply).map(drop)
         }
-        Some(StepCall::ReadVersion(_)) => {
-            lock_free_reads::read_with_version_hash(&mut space, call, false, &mut reply)
+        Some(ReadWithLastChangeIndex(_)) => {
+            read_with_last_change_index(&mut space, call, &mut reply)
         }
+        Some(ReadWithKeyVersion(_)) => read_with_version_hash(&mut space, call, true, &mut reply),
+        Some(ReadKeyVersion(_)) => read_with_version_hash(&mut space, call, false, &mut reply),
         _ => call.run_with_dispatcher(run_command, &mut space, &mut reply),
     };
-    if space.rolls_back_on_limit() {
+    if space.rolls_back_if_over_limit() {
         outcome = outcome.and_then(|()| atomicity::check_call_limits(&space, reply.len()));
     }
     finish_read(&space, outcome, reply)
 }
 
-/// Unwraps a command: loads the script sources sent with it, and gives it access to its pipeline's locked keys. Returns
-/// the inner command, and leaves that command's own wrapper in `envelope`.
+/// Strips the wrappers that a gateway puts around a command, to supply script sources or to let it use the keys that
+/// its pipeline has locked. Returns the inner command; any further wrapper is left in `envelope`.
 #[inline]
 fn unwrap_envelopes<'a>(
     space: &mut Keyspace<'_>,
     mut args: CallArgs<'a>,
     envelope: &mut Option<Envelope<'a>>,
 ) -> Outcome<CallArgs<'a>> {
-    // A chunked upload (`STAGE`) may contain a script source wrapper, so the reverse would allow unbounded nesting.
+    // A chunked upload (`STAGE`) may contain a `ScriptSources` wrapper. So that wrapper must not contain a `STAGE`, or
+    // the two could nest without limit.
     if let Some(Envelope::ScriptSources(list, call @ [name, ..])) = *envelope
         && *name != STAGE
         && space.rules().keeps_scripts()
@@ -189,11 +194,9 @@ fn unwrap_envelopes<'a>(
         (args, *envelope) = (call, Envelope::read(call));
     }
     match *envelope {
-        Some(Envelope::TxnStep(StepCall::RunUnderLock { nonce, call }))
-            if space.rules().has_holds() =>
-        {
+        Some(Envelope::TxnStep(RunUnderLock { lock_id, call })) if space.rules().has_holds() => {
             *envelope = Envelope::read(call);
-            pipelines::require_pipeline_lock(space, nonce.ok_or(MALFORMED)?).map(|()| call)
+            pipelines::require_pipeline_lock(space, lock_id.ok_or(MALFORMED)?).map(|()| call)
         }
         _ => Ok(args),
     }
@@ -219,7 +222,7 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
             envelopes::run_lock_call(space, call, reply)
         }
         (_, [STAGE, ..]) if rules.has_long_values() => {
-            stage::handle_stage(space, args, unwrap_and_run, reply)
+            stage::handle_chunked_upload(space, args, unwrap_and_run, reply)
         }
         _ if space.tables().is_slot_locked(space.slot) => {
             Err(space.conflict(Conflict::with_locked_slot(space.slot)))
@@ -228,18 +231,18 @@ fn unwrap_and_run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -
         (Some(Envelope::BlockingWait { subcommand, id, call: call @ [_, ..] }), _)
             if rules.has_blocking_commands() =>
         {
-            let outcome = blocking::handle_block(space, subcommand, id, call, reply);
-            // Do not count this as new data: blocking commands only move elements, and undoing a pop must not fail for
-            // memory.
+            let outcome = blocking::handle_blocking_wait_call(space, subcommand, id, call, reply);
+            // Exempt this from the check for new data in full memory: a pop only moves elements, and undoing one must
+            // not fail.
             space.adds_data = false;
             if space.has_lock_conflict { Err(Failure::Locked) } else { outcome }
         }
         _ => Call::from_args(space, args).run_with_dispatcher(run_command, space, reply),
     };
-    if !(space.rolls_back_on_limit() && outcome.as_ref().is_err_and(Failure::is_limit_error)) {
-        // Give up this call's lock privileges first: a blocked client may use any key of the slot, and must not bypass
-        // other clients' locks or reservations.
-        space.tables().revoke_access_if_shared();
+    if !(space.rolls_back_if_over_limit() && outcome.as_ref().is_err_and(Failure::is_limit_error)) {
+        // Blocked clients are served next, and may use any key of the slot. Drop this call's right to use locked keys
+        // first, or they would inherit it and bypass other clients' locks or reservations.
+        space.tables().revoke_access_if_locked_twice();
         space.key_usage.lock_requester.priority = None;
         blocking::serve_waiters(space);
     }

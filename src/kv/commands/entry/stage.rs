@@ -1,8 +1,8 @@
-//! Calls and replies that are longer than a frame (`schema/values.md`).
+//! Chunked transfer of commands and replies that are too long for one message (`schema/values.md`).
 //!
-//! The chunks of a call are staged in a record of its slot, and so is a long reply to a logged call. A record is
-//! hashed, snapshotted, counted, undone and moved like a key, and has a TTL. So the next leader, or the slot's next
-//! group, can resume the transfer. Running a call removes its record in the same step, which makes it run once.
+//! A command's chunks are collected in an internal record of its slot, as is a long reply to a logged command. The
+//! record is hashed, snapshotted, counted, undone and moved like a key, and has a TTL. So a new leader, or the slot's
+//! next group, can resume the transfer. Running the command also deletes the record, so it cannot run twice.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::limits::{LONG_CALL_MAX, VALUE_MAX};
@@ -12,7 +12,7 @@ use sunstar_commands::{Command, Id};
 use sunstar_meter as meter;
 use sunstar_store::string::StrRef;
 use sunstar_store::table::Entry;
-use sunstar_store::table::records::STAGED_DATA_PREFIX;
+use sunstar_store::table::records::CHUNKED_TRANSFER_PREFIX;
 
 use super::staged_acl;
 use crate::calls::failure::{Failure, MALFORMED, limit_error};
@@ -21,10 +21,10 @@ use crate::planted::{PlantedBug, is_planted};
 use crate::state::long_replies::reply_handle;
 
 /// The TTL of a staged call after its latest chunk, in milliseconds. A staged reply gets one more second per MiB.
-const STAGED_TTL_MS: u64 = 60_000;
+const CHUNKS_TTL_MS: u64 = 60_000;
 
 /// The size limit in bytes of a write's reply that is stored for its client to fetch in chunks.
-const STAGED_REPLY_BYTES_MAX: usize = 2 << 30;
+const CHUNKED_REPLY_BYTES_MAX: usize = 2 << 30;
 
 /// The most bytes of a long reply that a client can fetch with one request.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -36,36 +36,40 @@ const READ_BUFFER_BYTES_MIN: u64 = 256 << 20;
 type CallExecutor = fn(&mut Keyspace<'_>, &[&[u8]], &mut Reply) -> Outcome;
 
 /// Handles `STAGE`, the internal call that uploads and runs a large command in chunks, within a log entry.
-pub(super) fn handle_stage(
+pub(super) fn handle_chunked_upload(
     space: &mut Keyspace<'_>,
     args: &[&[u8]],
     execute: CallExecutor,
     reply: &mut Reply,
 ) -> Outcome {
-    let (Some(stage), Some(owner)) = (Stage::read(args), space.chunk_owner) else {
-        return Err(MALFORMED);
-    };
+    let stage = Stage::read(args).ok_or(MALFORMED)?;
+    let owner = space.chunk_owner.ok_or(MALFORMED)?;
     if matches!(stage, Stage::Open(_) | Stage::Put(..)) {
-        space.tables().record_upload(space.slot);
+        space.tables().record_chunked_upload(space.slot);
     }
     match stage {
         Stage::Open(length) => {
             if length > LONG_CALL_MAX as u64 {
                 return Err(Failure::TooLarge);
             }
-            // Reject a call that cannot fit in memory before its chunks are uploaded. Replicas reserve the memory
-            // meanwhile.
+            // Fail before the upload starts if the command cannot fit in memory. Replicas reserve that memory meanwhile.
             space.budget.check(space.tables().memory() + length, false)?;
             let token = new_token(space, owner);
-            space.put_record(&chunk_record_name(&token), &[], space.now_ms() + STAGED_TTL_MS);
+            space.put_internal_record(
+                &chunk_record_name(&token),
+                &[],
+                space.now_ms() + CHUNKS_TTL_MS,
+            );
             reply.push_raw(&Handle { token, length }.to_reply());
         }
-        Stage::Put(token, offset, bytes) => return put_chunk(space, token, offset, bytes, reply),
+        Stage::Put(token, offset, bytes) => {
+            return append_uploaded_chunk(space, token, offset, bytes, reply);
+        }
         Stage::Run(token, envelope) => {
-            return run_staged_call(space, token, envelope, execute, reply);
+            return run_uploaded_call(space, token, envelope, execute, reply);
         }
         Stage::Drop(token) => {
-            space.record_cursor(&chunk_record_name(token)).remove();
+            space.internal_record_cursor(&chunk_record_name(token)).remove();
             reply.ok();
         }
         _ => return Err(MALFORMED),
@@ -73,7 +77,7 @@ pub(super) fn handle_stage(
     Ok(())
 }
 
-fn put_chunk(
+fn append_uploaded_chunk(
     space: &mut Keyspace<'_>,
     token: &Token,
     offset: u64,
@@ -91,8 +95,8 @@ fn put_chunk(
     if length + bytes.len() > LONG_CALL_MAX {
         return Err(Failure::TooLarge);
     }
-    let expiry = space.now_ms() + STAGED_TTL_MS;
-    let mut cursor = space.record_cursor(&name);
+    let expiry = space.now_ms() + CHUNKS_TTL_MS;
+    let mut cursor = space.internal_record_cursor(&name);
     if !is_planted(PlantedBug::PieceDropped) || length == 0 {
         cursor.append(bytes);
     } else {
@@ -103,7 +107,7 @@ fn put_chunk(
     Ok(())
 }
 
-fn run_staged_call(
+fn run_uploaded_call(
     space: &mut Keyspace<'_>,
     token: &Token,
     Envelope { before, after, grants }: Envelope<'_>,
@@ -117,7 +121,7 @@ fn run_staged_call(
     };
     let (call, value) = match text {
         StrRef::Long(string)
-            if let Some(call) = call_with_empty_value(before, after, string.len()) =>
+            if let Some(call) = set_without_uploaded_value(before, after, string.len()) =>
         {
             (call, Some(string.clone()))
         }
@@ -125,21 +129,21 @@ fn run_staged_call(
     };
     // Delete the uploaded chunks first, because the command's memory growth is measured without them.
     let bytes_before = space.tables().memory();
-    space.record_cursor(&name).remove();
+    space.internal_record_cursor(&name).remove();
     space.budget.exclude_uploaded_bytes(bytes_before - space.tables().memory());
     let args = arguments_of(&call).filter(|args| args[0] != STAGE).ok_or(MALFORMED)?;
     if !grants.is_empty() {
         staged_acl::check_permissions(grants, &args)?;
     }
-    space.uploaded_value = value;
+    space.uploaded_set_value = value;
     let outcome = execute(space, &args, reply);
-    space.uploaded_value = None;
+    space.uploaded_set_value = None;
     outcome
 }
 
 /// If the uploaded bytes are just the value of a `SET`-like command, returns the call with that value left empty. The
-/// command then takes the value from [`Keyspace::uploaded_value`] without copying it.
-fn call_with_empty_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
+/// command then takes the value from [`Keyspace::uploaded_set_value`] without copying it.
+fn set_without_uploaded_value(before: &[u8], after: &[u8], length: usize) -> Option<Vec<u8>> {
     let (head, announced) = before.split_last_chunk()?;
     if u32::from_le_bytes(*announced) as usize != length || length <= VALUE_MAX {
         return None;
@@ -158,7 +162,7 @@ fn reassemble_call(before: &[u8], after: &[u8], text: StrRef<'_>) -> Vec<u8> {
     let mut call = Vec::with_capacity(before.len() + text.len() + after.len());
     call.extend_from_slice(before);
     for block in text.blocks(0..text.len()) {
-        // Copying uses up the time slice but not the instruction limit: the arguments are charged when the command runs.
+        // Let a long copy yield, but do not count it against the instruction limit: running the command does that.
         meter::tick(block.len() as u64 / 8);
         call.extend_from_slice(block);
     }
@@ -173,19 +177,19 @@ pub(super) fn store_long_reply(space: &mut Keyspace<'_>, reply: &mut Reply) -> O
     else {
         return Ok(());
     };
-    atomicity::check_work_and_reply(space, length)?;
-    if length > STAGED_REPLY_BYTES_MAX {
+    atomicity::check_work_and_reply_limits(space, length)?;
+    if length > CHUNKED_REPLY_BYTES_MAX {
         return Err(limit_error(format!(
-            "ERR the reply would exceed {STAGED_REPLY_BYTES_MAX} bytes: read outside of a transaction"
+            "ERR the reply would exceed {CHUNKED_REPLY_BYTES_MAX} bytes: read outside of a transaction"
         )));
     }
-    // Count slightly less than the reply's length, so that a call which removes a value always has memory to return it.
+    // Undercount the reply by 1/64, so that the memory freed by removing a value always suffices to return it.
     let counted_bytes = length.saturating_sub(length / 64) as u64;
     space.budget.check(space.tables().memory() + counted_bytes, false)?;
     let string = reply.take_buffers().into_string();
     let (token, expiry) =
-        (new_token(space, owner), space.now_ms() + STAGED_TTL_MS + length as u64 / 1_024);
-    space.record_cursor(&chunk_record_name(&token)).put_long_string(string, expiry);
+        (new_token(space, owner), space.now_ms() + CHUNKS_TTL_MS + length as u64 / 1_024);
+    space.internal_record_cursor(&chunk_record_name(&token)).put_long_string(string, expiry);
     reply.push_raw(&Handle { token, length: length as u64 }.to_reply());
     Ok(())
 }
@@ -229,19 +233,19 @@ pub(super) fn fetch_chunk(space: &Keyspace<'_>, args: &[&[u8]]) -> Option<Vec<u8
 }
 
 fn stored_chunk_data<'a>(space: &'a Keyspace<'_>, name: &[u8]) -> Option<StrRef<'a>> {
-    space.record(name).and_then(Entry::text)
+    space.internal_record(name).and_then(Entry::as_string)
 }
 
 /// Creates the ID of a chunked upload or reply. The command's group and log position make it unique.
 fn new_token(space: &Keyspace<'_>, owner: Owner) -> Token {
     let (group, position) = (space.log_origin.group.0, space.log_origin.log_position);
     let parts = [&owner[..], &group.to_le_bytes(), &position.index.0.to_le_bytes()];
-    let token = [&parts.concat()[..], &position.position.to_le_bytes()].concat();
+    let token = [&parts.concat()[..], &position.within_entry.to_le_bytes()].concat();
     token.try_into().expect("24 bytes")
 }
 
 fn chunk_record_name(token: &Token) -> [u8; 25] {
-    let mut name = [STAGED_DATA_PREFIX; 25];
+    let mut name = [CHUNKED_TRANSFER_PREFIX; 25];
     name[1..].copy_from_slice(token);
     name
 }

@@ -1,4 +1,4 @@
-//! Checks the ACL permissions of a native client's chunked call, which cannot be checked until it is reassembled.
+//! Checks ACL permissions for a large command that a native client uploaded in chunks, once it is reassembled.
 
 use sunstar_base::call::arguments_of;
 use sunstar_base::stage::operations_of;
@@ -14,8 +14,8 @@ use crate::calls::{Outcome, work};
 
 const DENIED_ERROR: Failure = static_error(sunstar_base::signal::DENIED);
 
-/// Checks the permissions for a staged call. Only native operations and key commands (alone, in a transaction or in
-/// `ONCE`) can be allowed.
+/// Checks the permissions for a command that was uploaded in chunks. Only native operations and commands on keys
+/// (alone, in a transaction or in `ONCE`) can be allowed.
 pub(super) fn check_permissions(grants: &[u8], args: &[&[u8]]) -> Outcome {
     let permissions = Permissions { grants: Grants::read(grants), encoded_len: grants.len() };
     if let Some(operations) = operations_of(args) {
@@ -60,7 +60,7 @@ impl Permissions<'_> {
     fn check_command(&self, command: &Command, args: &[&[u8]]) -> Outcome {
         let needs: Vec<_> = command.permissions(args).collect();
         meter::charge_bytes(0, self.encoded_len * (1 + needs.len()));
-        work::check_limits(0)?;
+        work::check_work_limits(0)?;
         self.grants.check(command.name.as_bytes(), &needs).map_err(|_| DENIED_ERROR)
     }
 }

@@ -7,7 +7,7 @@ use sunstar_commands::{GeoCommand, Id};
 use sunstar_store::collection::{Collection, Kind};
 use sunstar_store::indexes::LockMode;
 
-use self::query::{GeoQuery, read_point, read_unit};
+use self::query::{GeoQuery, parse_point, parse_unit};
 use self::sphere::Point;
 use super::collections::sorted_sets;
 use crate::calls::arguments::is_arg;
@@ -45,7 +45,7 @@ fn geoadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     if !rest.is_empty() || has("NX") && has("XX") {
         return Err(SYNTAX);
     }
-    let scores = places.iter().map(|place| Ok(read_point(place[0], place[1])?.hash().to_string()));
+    let scores = places.iter().map(|place| Ok(parse_point(place[0], place[1])?.hash().to_string()));
     let scores = scores.collect::<Outcome<Vec<_>>>()?;
     let mut call = [&[b"ZADD", args[1]], options].concat();
     call.extend(scores.iter().zip(places).flat_map(|(score, place)| [score.as_bytes(), place[2]]));
@@ -55,7 +55,7 @@ fn geoadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 fn geodist(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let unit = match args[4..] {
         [] => 1.0,
-        [unit] => read_unit(unit)?,
+        [unit] => parse_unit(unit)?,
         _ => return Err(SYNTAX),
     };
     let index = space.look_up_collection(args[1], Kind::SortedSet)?;
@@ -98,7 +98,7 @@ fn search(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
     let mut stored = Collection::new(Kind::SortedSet);
     for Match { name, score, distance } in found {
         stored.set_score(name, if query.stores_distances { distance / query.unit } else { score });
-        space.check_working_memory(to_usize(stored.memory_cost().under(space.rules())))?;
+        space.check_working_memory(to_usize(stored.memory_cost().bytes_for(space.rules())))?;
     }
     reply.count(stored.len());
     space.store_collection(target, stored);
@@ -112,10 +112,9 @@ fn find_in_area<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Outcome<
     let rank = |score: u64| index.count_below_score(score as f64);
     sunstar_meter::charge(300);
     let cells = area.covering_ranges(centre).into_iter();
-    for (visited, element) in
-        cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end))).enumerate()
-    {
-        work::check_limits(visited)?;
+    let candidates = cells.flat_map(|cell| index.range(rank(cell.start)..rank(cell.end)));
+    for (visited, element) in candidates.enumerate() {
+        work::check_work_limits(visited)?;
         sunstar_meter::charge(40);
         let (name, score) = (element.name, element.score());
         let distance = area.distance_within(centre, Point::from_score(score));
@@ -126,12 +125,8 @@ fn find_in_area<'a>(index: &'a Collection<'_>, query: &GeoQuery<'_>) -> Outcome<
     }
     let wants_nearest = query.results_max.is_some() && !query.stops_at_first_matches;
     match query.is_ascending.or(wants_nearest.then_some(true)) {
-        Some(true) => {
-            work::sort_by(&mut found, |one, other| one.distance.total_cmp(&other.distance));
-        }
-        Some(false) => {
-            work::sort_by(&mut found, |one, other| other.distance.total_cmp(&one.distance));
-        }
+        Some(true) => work::sort_by(&mut found, |a, b| a.distance.total_cmp(&b.distance)),
+        Some(false) => work::sort_by(&mut found, |a, b| b.distance.total_cmp(&a.distance)),
         None => {}
     }
     found.truncate(count);
@@ -144,14 +139,14 @@ fn write_match(found: &Match<'_>, query: &GeoQuery<'_>, reply: &mut Reply) -> Ou
     if details.enabled_count() > 0 {
         reply.array(1 + details.enabled_count());
     }
-    reply.checked_bulk(found.name)?;
+    reply.bulk_within_size_limit(found.name)?;
     if details.with_distance {
         write_distance(found.distance / query.unit, reply);
     }
     if details.with_hash {
         reply.integer(found.score as i64);
     }
-    if details.coordinates {
+    if details.with_coordinates {
         write_point(Point::from_score(found.score), reply);
     }
     Ok(())
@@ -166,8 +161,7 @@ fn write_point(point: Point, reply: &mut Reply) {
     reply.array(2);
     for degrees in [point.longitude, point.latitude] {
         let text = format!("{degrees:.17}");
-        reply.push_raw(
-            format!(",{}\r\n", text.trim_end_matches('0').trim_end_matches('.')).as_bytes(),
-        );
+        let trimmed = text.trim_end_matches('0').trim_end_matches('.');
+        reply.push_raw(format!(",{trimmed}\r\n").as_bytes());
     }
 }

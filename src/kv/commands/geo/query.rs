@@ -32,29 +32,29 @@ pub(super) struct GeoQuery<'a> {
 pub(super) struct ReplyOptions {
     pub(super) with_distance: bool,
     pub(super) with_hash: bool,
-    pub(super) coordinates: bool,
+    pub(super) with_coordinates: bool,
 }
 
 impl ReplyOptions {
     pub(super) fn enabled_count(self) -> usize {
         usize::from(self.with_distance)
             + usize::from(self.with_hash)
-            + usize::from(self.coordinates)
+            + usize::from(self.with_coordinates)
     }
 }
 
 impl<'a> GeoQuery<'a> {
     pub(super) fn parse(args: Args<'a>, index: &Collection<'_>, rules: Rules) -> Outcome<Self> {
         let mut query = Self { rules, ..Self::default() };
-        let mut options = &args.all[query.read_positional(args, index)?..];
+        let mut options = &args.all[query.parse_positional(args, index)?..];
         while let [option, values @ ..] = options {
-            options = &values[query.read_option(args.command, option, values, index)?..];
+            options = &values[query.parse_option(args.command, option, values, index)?..];
         }
         query.validate(args).map(|()| query)
     }
 
     /// Parses the arguments before the options, and returns where the options begin.
-    fn read_positional(&mut self, args: Args<'a>, index: &Collection<'_>) -> Outcome<usize> {
+    fn parse_positional(&mut self, args: Args<'a>, index: &Collection<'_>) -> Outcome<usize> {
         match args.id() {
             Id::GEOSEARCH => Ok(2),
             Id::GEOSEARCHSTORE => {
@@ -62,19 +62,19 @@ impl<'a> GeoQuery<'a> {
                 Ok(3)
             }
             Id::GEORADIUS | Id::GEORADIUS_RO => {
-                self.centre = Some(read_point(args[2], args[3])?);
-                self.read_circle(args[4], args[5]).map(|()| 6)
+                self.centre = Some(parse_point(args[2], args[3])?);
+                self.parse_circle(args[4], args[5]).map(|()| 6)
             }
             _ if index.is_empty() => Ok(5),
             _ => {
-                self.read_member(args[2], index)?;
-                self.read_circle(args[3], args[4]).map(|()| 5)
+                self.parse_member(args[2], index)?;
+                self.parse_circle(args[3], args[4]).map(|()| 5)
             }
         }
     }
 
     /// Parses one option, and returns how many of the values belong to it.
-    fn read_option(
+    fn parse_option(
         &mut self,
         command: &Command,
         option: &[u8],
@@ -85,7 +85,7 @@ impl<'a> GeoQuery<'a> {
         match (&option[..], values) {
             (b"WITHDIST", _) => self.reply_options.with_distance = true,
             (b"WITHHASH", _) => self.reply_options.with_hash = true,
-            (b"WITHCOORD", _) => self.reply_options.coordinates = true,
+            (b"WITHCOORD", _) => self.reply_options.with_coordinates = true,
             (b"ANY", _) => self.stops_at_first_matches = true,
             (b"ASC" | b"DESC", _) => self.is_ascending = Some(option == b"ASC"),
             (b"STOREDIST", _) if command.id == Id::GEOSEARCHSTORE => self.stores_distances = true,
@@ -96,7 +96,7 @@ impl<'a> GeoQuery<'a> {
                 return Ok(1);
             }
             _ if is_geosearch(command.id) => {
-                return self.read_centre_or_area(&option, values, index);
+                return self.parse_centre_or_area(&option, values, index);
             }
             (b"STORE" | b"STOREDIST", [target, ..]) if !command.is_read() => {
                 (self.store_key, self.stores_distances) = (Some(*target), option == b"STOREDIST");
@@ -107,8 +107,8 @@ impl<'a> GeoQuery<'a> {
         Ok(0)
     }
 
-    /// Parses the centre or area of `GEOSEARCH`, like [`Self::read_option`]. Each may be repeated, but only in the same form.
-    fn read_centre_or_area(
+    /// Parses the centre or area of `GEOSEARCH`, like [`Self::parse_option`]. Each may be repeated, but only in the same form.
+    fn parse_centre_or_area(
         &mut self,
         option: &[u8],
         values: CallArgs<'a>,
@@ -116,27 +116,27 @@ impl<'a> GeoQuery<'a> {
     ) -> Outcome<usize> {
         match (option, values, &self.area) {
             (b"BYPOLYGON", [count, rest @ ..], _) if !rest.is_empty() && self.allows_polygon() => {
-                self.read_polygon(count, rest)
+                self.parse_polygon(count, rest)
             }
             (.., Some(Area::Polygon(_))) => Err(SYNTAX),
             (b"FROMMEMBER", [member, ..], _) if self.is_from_member || self.centre.is_none() => {
-                self.read_member(member, index).map(|()| 1)
+                self.parse_member(member, index).map(|()| 1)
             }
             (b"FROMLONLAT", [longitude, latitude, ..], _) if !self.is_from_member => {
-                self.centre = Some(read_point(longitude, latitude)?);
+                self.centre = Some(parse_point(longitude, latitude)?);
                 Ok(2)
             }
             (b"BYRADIUS", [radius, unit, ..], None | Some(Area::Circle { .. })) => {
-                self.read_circle(radius, unit).map(|()| 2)
+                self.parse_circle(radius, unit).map(|()| 2)
             }
             (b"BYBOX", [width, height, unit, ..], None | Some(Area::Box { .. })) => {
-                self.read_box(width, height, unit).map(|()| 3)
+                self.parse_box(width, height, unit).map(|()| 3)
             }
             _ => Err(SYNTAX),
         }
     }
 
-    fn read_member(&mut self, member: &[u8], index: &Collection<'_>) -> Outcome {
+    fn parse_member(&mut self, member: &[u8], index: &Collection<'_>) -> Outcome {
         (self.centre, self.is_from_member) = (index.score(member).map(Point::from_score), true);
         if self.centre.is_none() && !index.is_empty() {
             return Err(static_error("ERR could not decode requested zset member"));
@@ -144,23 +144,23 @@ impl<'a> GeoQuery<'a> {
         Ok(())
     }
 
-    fn read_circle(&mut self, radius: &[u8], unit: &[u8]) -> Outcome {
+    fn parse_circle(&mut self, radius: &[u8], unit: &[u8]) -> Outcome {
         let radius = float::parse_strict(radius).ok_or(static_error("ERR need numeric radius"))?;
         if radius < 0.0 {
             return Err(static_error("ERR radius cannot be negative"));
         }
-        self.unit = read_unit(unit)?;
+        self.unit = parse_unit(unit)?;
         self.area = Some(Area::Circle { radius: radius * self.unit });
         Ok(())
     }
 
-    fn read_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Outcome {
+    fn parse_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Outcome {
         let width = float::parse_strict(width).ok_or(static_error("ERR need numeric width"))?;
         let height = float::parse_strict(height).ok_or(static_error("ERR need numeric height"))?;
         if width < 0.0 || height < 0.0 {
             return Err(static_error("ERR height or width cannot be negative"));
         }
-        self.unit = read_unit(unit)?;
+        self.unit = parse_unit(unit)?;
         self.area = Some(Area::Box { width: width * self.unit, height: height * self.unit });
         Ok(())
     }
@@ -174,7 +174,7 @@ impl<'a> GeoQuery<'a> {
     }
 
     /// Parses a polygon, and returns the number of arguments consumed, including the vertex count.
-    fn read_polygon(&mut self, count: &[u8], words: CallArgs<'_>) -> Outcome<usize> {
+    fn parse_polygon(&mut self, count: &[u8], words: CallArgs<'_>) -> Outcome<usize> {
         let count = parse_int(count).ok().and_then(|count| i32::try_from(count).ok());
         let count = usize::try_from(count.ok_or(static_error("ERR invalid number of vertices"))?)
             .unwrap_or(0);
@@ -183,7 +183,7 @@ impl<'a> GeoQuery<'a> {
             pairs.ok_or(static_error("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
         let vertices = pairs.iter().map(|[longitude, latitude]| {
             sunstar_meter::charge(20);
-            read_point(longitude, latitude)
+            parse_point(longitude, latitude)
         });
         let vertices = vertices.collect::<Result<Vec<_>, _>>()?;
         (self.centre, self.unit) = (Some(Point::centroid(&vertices)), 1.0);
@@ -214,7 +214,7 @@ impl<'a> GeoQuery<'a> {
     }
 }
 
-pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Outcome<Point> {
+pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Outcome<Point> {
     let (longitude, latitude) =
         float::parse_strict(longitude).zip(float::parse_strict(latitude)).ok_or(NOT_A_FLOAT)?;
     let point = Some(Point { longitude, latitude }).filter(|point| point.is_valid());
@@ -224,7 +224,7 @@ pub(super) fn read_point(longitude: &[u8], latitude: &[u8]) -> Outcome<Point> {
 }
 
 /// Returns a unit's length in metres.
-pub(super) fn read_unit(unit: &[u8]) -> Outcome<f64> {
+pub(super) fn parse_unit(unit: &[u8]) -> Outcome<f64> {
     match &unit.to_ascii_lowercase()[..] {
         b"m" => Ok(1.0),
         b"km" => Ok(1_000.0),

@@ -13,8 +13,8 @@ const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 
 const BITS_PER_AXIS: u32 = 26;
 
-const LONGITUDE_AXIS: Axis = Axis(180.0);
-const LATITUDE_AXIS: Axis = Axis(85.051_128_78);
+const LONGITUDE_AXIS: CoordinateAxis = CoordinateAxis(180.0);
+const LATITUDE_AXIS: CoordinateAxis = CoordinateAxis(85.051_128_78);
 
 /// A cell and its neighbours, as steps east and north.
 const NEIGHBOUR_OFFSETS: [(i32, i32); 9] =
@@ -43,11 +43,11 @@ pub(super) enum Area {
 
 /// A coordinate axis, represented by its maximum absolute value in degrees.
 #[derive(Clone, Copy)]
-struct Axis(f64);
+struct CoordinateAxis(f64);
 
 /// An area's interval on one coordinate axis.
 struct AxisInterval {
-    axis: Axis,
+    axis: CoordinateAxis,
     centre: f64,
     low: f64,
     high: f64,
@@ -101,7 +101,8 @@ impl Point {
     pub(super) fn geohash(self) -> [u8; 11] {
         const LETTERS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
         let column = LONGITUDE_AXIS.cell_index(self.longitude, BITS_PER_AXIS);
-        let hash = interleave(column, Axis(90.0).cell_index(self.latitude, BITS_PER_AXIS));
+        let hash =
+            interleave(column, CoordinateAxis(90.0).cell_index(self.latitude, BITS_PER_AXIS));
         std::array::from_fn(|at| LETTERS[(hash >> 2 << 5 >> (50 - 5 * at) & 31) as usize])
     }
 
@@ -114,7 +115,7 @@ impl Point {
         }
         let along = libm::sin((to - from) / 2.0);
         let haversine = along * along + libm::cos(from) * libm::cos(to) * across * across;
-        // Rounding can exceed 1 between antipodes, and NaN must not become a score.
+        // For opposite points, rounding can push `haversine` above 1. Clamp it, or `asin` yields NaN as a score.
         2.0 * EARTH_RADIUS_M * libm::asin(libm::sqrt(haversine.min(1.0)))
     }
 }
@@ -143,17 +144,18 @@ impl Area {
                 AxisInterval::around_point(centre, width / 2.0, height / 2.0),
                 libm::hypot(width, height) / 2.0,
             ),
-            Self::Polygon(ref vertices) => AxisInterval::from_polygon(centre, vertices),
+            Self::Polygon(ref vertices) => {
+                AxisInterval::polygon_bounds_and_radius(centre, vertices)
+            }
         };
+        let axes = [&rows, &columns];
         let mut bits = grid_bits(radius, centre.latitude);
-        if bits > 1 && (rows.exceeds_neighbours(bits) || columns.exceeds_neighbours(bits)) {
+        if bits > 1 && axes.iter().any(|it| it.exceeds_neighbour_cells(bits)) {
             bits -= 1;
         }
         // Near a pole, or the long way around the Earth, a polygon spans more cells than its radius suggests.
-        while matches!(self, Self::Polygon(_))
-            && bits > 1
-            && !(rows.fits_neighbours(bits) && columns.fits_neighbours(bits))
-        {
+        let is_polygon = matches!(self, Self::Polygon(_));
+        while is_polygon && bits > 1 && !axes.iter().all(|it| it.fits_in_neighbour_cells(bits)) {
             bits -= 1;
         }
         let mut ranges = Vec::new();
@@ -163,7 +165,8 @@ impl Area {
             let range =
                 hash << (2 * (BITS_PER_AXIS - bits))..(hash + 1) << (2 * (BITS_PER_AXIS - bits));
             let is_reached = bits == 1
-                || columns.reaches_neighbour(east, bits) && rows.reaches_neighbour(north, bits);
+                || columns.overlaps_neighbour_cell(east, bits)
+                    && rows.overlaps_neighbour_cell(north, bits);
             if is_reached && !ranges.contains(&range) {
                 ranges.push(range);
             }
@@ -172,7 +175,7 @@ impl Area {
     }
 }
 
-impl Axis {
+impl CoordinateAxis {
     /// Returns the index of the cell that contains `degrees`, with the axis divided into 2^`bits` cells.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "at most 2^26")]
     fn cell_index(self, degrees: f64, bits: u32) -> u32 {
@@ -193,11 +196,9 @@ impl Axis {
 impl AxisInterval {
     /// Returns the longitudes and latitudes within `east_m` and `north_m` metres of `centre`.
     fn around_point(centre: Point, east_m: f64, north_m: f64) -> [Self; 2] {
-        let extent = |axis, centre: f64, radius: f64| Self {
-            axis,
-            centre,
-            low: centre - radius,
-            high: centre + radius,
+        let extent = |axis, centre: f64, radius: f64| {
+            let (low, high) = (centre - radius, centre + radius);
+            Self { axis, centre, low, high }
         };
         let north = north_m / EARTH_RADIUS_M / RADIANS_PER_DEGREE;
         // The edge nearer to the pole spans the most degrees.
@@ -210,8 +211,8 @@ impl AxisInterval {
     }
 
     /// Returns the longitudes and latitudes of a polygon, and the metres from `centre` to their farthest corner.
-    fn from_polygon(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
-        let extent = |axis: Axis, coordinate: fn(&Point) -> f64| Self {
+    fn polygon_bounds_and_radius(centre: Point, vertices: &[Point]) -> ([Self; 2], f64) {
+        let extent = |axis: CoordinateAxis, coordinate: fn(&Point) -> f64| Self {
             axis,
             // Clamp the polygon's centre, because it may lie beyond the last geohash cell.
             centre: coordinate(&centre).clamp(-axis.0, axis.centre((1 << BITS_PER_AXIS) - 1)),
@@ -227,7 +228,7 @@ impl AxisInterval {
     }
 
     /// Returns whether the interval lies within the centre's cell and its two neighbours, without wrapping around.
-    fn fits_neighbours(&self, bits: u32) -> bool {
+    fn fits_in_neighbour_cells(&self, bits: u32) -> bool {
         let Range { start, end } = self.axis.cell_bounds(self.neighbour_cell(0, bits), bits);
         start - (end - start) <= self.low && self.high <= end + (end - start)
     }
@@ -238,12 +239,12 @@ impl AxisInterval {
         if step == 0 { cell } else { cell.wrapping_add_signed(step) % (1 << bits) }
     }
 
-    fn exceeds_neighbours(&self, bits: u32) -> bool {
+    fn exceeds_neighbour_cells(&self, bits: u32) -> bool {
         let edges = |step| self.axis.cell_bounds(self.neighbour_cell(step, bits), bits);
         edges(1).end < self.high || edges(-1).start > self.low
     }
 
-    fn reaches_neighbour(&self, step: i32, bits: u32) -> bool {
+    fn overlaps_neighbour_cell(&self, step: i32, bits: u32) -> bool {
         let own = self.axis.cell_bounds(self.neighbour_cell(0, bits), bits);
         match step {
             1 => own.end <= self.high,

@@ -108,7 +108,7 @@ fn self_test(_: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
 }
 
 fn union_of_keys<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Outcome<Sketch<'a>> {
-    work::check_limits(keys.len() * MERGE_COST)?;
+    work::check_work_limits(keys.len() * MERGE_COST)?;
     meter::charge(REGISTER_SCAN_COST);
     let mut union = decode_sketch(space.look_up_value(keys[0])?)?;
     for key in &keys[1..] {
@@ -119,7 +119,7 @@ fn union_of_keys<'a>(space: &'a Keyspace<'_>, keys: &[&[u8]]) -> Outcome<Sketch<
 }
 
 fn decode_sketch(value: Option<StrRef<'_>>) -> Outcome<Sketch<'_>> {
-    // A valid sketch is never stored as a long string, so a long string is decoded as empty and rejected.
+    // A string large enough to be stored in pages is never a valid sketch. Treat it as empty, so that decoding fails.
     let value = value.map(|text| text.as_short().unwrap_or_default());
     let length = value.map_or(0, <[u8]>::len);
     let sketch = value.map_or(Ok(Sketch::EMPTY), Sketch::decode);

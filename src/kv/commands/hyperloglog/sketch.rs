@@ -218,7 +218,7 @@ fn sigma(share: f64) -> f64 {
         return f64::INFINITY;
     }
     let (mut power, mut weight) = (share, 0.5);
-    sum_series(share, || {
+    sum_until_converged(share, || {
         (power, weight) = (power * power, weight * 2.0);
         power * weight
     })
@@ -227,14 +227,14 @@ fn sigma(share: f64) -> f64 {
 /// Returns the cardinality estimator's correction term τ, given the fraction of registers below the maximum.
 fn tau(share: f64) -> f64 {
     let (mut root, mut weight) = (share, 1.0);
-    sum_series(1.0 - share, || {
+    sum_until_converged(1.0 - share, || {
         (root, weight) = (libm::sqrt(root), weight * 0.5);
         -(1.0 - root) * (1.0 - root) * weight
     }) / 3.0
 }
 
 /// Adds terms until one is too small to change the sum.
-fn sum_series(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
+fn sum_until_converged(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
     loop {
         let next = sum + term();
         if next.to_bits() == sum.to_bits() {

@@ -3,7 +3,7 @@
 use sunstar_base::limits::LONG_CALL_MAX;
 use sunstar_rdb::{Error, REDIS_7_4, REDIS_8_8, Value, payload};
 use sunstar_store::collection::{Collection, Kind};
-use sunstar_store::slots::AccessStat;
+use sunstar_store::slots::KeyAccessStat::{self, Frequency, Idle};
 use sunstar_store::string::{LongString, StrRef};
 use sunstar_store::table::Entry;
 
@@ -12,13 +12,13 @@ use crate::calls::failure::{Failure, NOT_AN_INTEGER, SYNTAX, limit_error, static
 use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 
-/// The bytes that a pending entry of a stream takes while it is dumped.
+/// The working memory, in bytes, that `DUMP` needs for each entry of a stream's pending entries lists.
 const PENDING_ENTRY_BYTES: usize = 128;
 
 pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let entry = space.look_up(args[1]);
     let Some(collection) = entry.and_then(Entry::collection) else {
-        match entry.and_then(Entry::text) {
+        match entry.and_then(Entry::as_string) {
             Some(StrRef::Long(string)) => dump_long_string(space, string, reply)?,
             text => reply
                 .maybe_bulk(text.and_then(StrRef::as_short).map(payload::dump_string).as_deref()),
@@ -32,17 +32,17 @@ pub(super) fn dump(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Err(reply.too_long_error());
     }
     let has_state = collection.kind() == Kind::Stream && space.rules().has_consumer_groups();
-    let pending = if has_state { count_pending(&collection) } else { 0 };
-    work::check_limits(collection.len().max(pending))?;
+    let pending = if has_state { count_pending_stream_entries(&collection) } else { 0 };
+    work::check_work_limits(collection.len().max(pending))?;
     // At most two of the three copies (elements, payload and reply) are in memory at a time.
     space.check_working_memory(2 * plain_size + pending * PENDING_ENTRY_BYTES)?;
     let mut copy = if has_state { collection.to_rdb() } else { collection.elements_to_rdb() };
-    copy.shift_expiries(space.wall_offset_ms());
+    copy.shift_expiries(space.log_to_wall_ms());
     let payload = payload::dump_collection(&copy);
-    reply.checked_bulk(&payload)
+    reply.bulk_within_size_limit(&payload)
 }
 
-fn count_pending(stream: &Collection<'_>) -> usize {
+fn count_pending_stream_entries(stream: &Collection<'_>) -> usize {
     to_usize(stream.groups().map(|it| it.1.pending_count(stream)).fold(0, u64::saturating_add))
 }
 
@@ -72,7 +72,7 @@ pub(super) fn restore(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
         DecodedValue::String(value) => space.put(key, &value, expiry),
         DecodedValue::Collection(collection) => {
             let collection = space.without_expired_fields(key, collection, None);
-            space.store_until(key, collection, expiry);
+            space.store_with_expiry(key, collection, expiry);
         }
     }
     if let Some(stats) = options.access_stats {
@@ -107,19 +107,17 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
             Ok(DecodedValue::String(value))
         }
         Ok(Value::Collection(mut collection)) => {
-            collection.shift_expiries(-space.wall_offset_ms());
-            work::check_limits(collection.elements().len())?;
+            collection.shift_expiries(-space.log_to_wall_ms());
+            work::check_work_limits(collection.elements().len())?;
             let expansion = expansion(collection.size());
             let check = |it: &Collection<'_>| {
-                space.check_working_memory(
-                    to_usize(it.memory_cost().under(space.rules())) + expansion,
-                )
+                let decoded_bytes = to_usize(it.memory_cost().bytes_for(space.rules()));
+                space.check_working_memory(decoded_bytes + expansion)
             };
-            Collection::from_rdb(&collection, rules, check)?
-                .map(DecodedValue::Collection)
-                .ok_or(BAD_FORMAT)
+            let decoded = Collection::from_rdb(&collection, rules, check)?;
+            decoded.map(DecodedValue::Collection).ok_or(BAD_FORMAT)
         }
-        // The decoded value's size is unknown, so report that the call needs twice the available memory.
+        // Decoding stopped at the memory limit, so the real size is unknown. Ask for twice the limit as a guess.
         Ok(Value::TooLarge) if size_max < LONG_CALL_MAX => {
             space.check_memory(2 * size_max + 1).and(Err(Failure::TooLarge))
         }
@@ -137,7 +135,7 @@ fn decode_payload(space: &Keyspace<'_>, bytes: &[u8]) -> Outcome<DecodedValue> {
 struct RestoreOptions {
     replaces_existing: bool,
     ttl_format: ExpiryFormat,
-    access_stats: Option<AccessStat>,
+    access_stats: Option<KeyAccessStat>,
 }
 
 impl RestoreOptions {
@@ -150,16 +148,15 @@ impl RestoreOptions {
             match &word.to_ascii_uppercase()[..] {
                 b"REPLACE" => options.replaces_existing = true,
                 b"ABSTTL" => options.ttl_format = ExpiryFormat::AtMillis,
-                b"IDLETIME" if !matches!(options.access_stats, Some(AccessStat::Frequency(_))) => {
+                b"IDLETIME" if !matches!(options.access_stats, Some(Frequency(_))) => {
                     let invalid = |_| static_error("ERR Invalid IDLETIME value, must be >= 0");
                     let seconds = u64::try_from(number()?).map_err(invalid)?;
-                    options.access_stats = Some(AccessStat::Idle(seconds.saturating_mul(1_000)));
+                    options.access_stats = Some(Idle(seconds.saturating_mul(1_000)));
                 }
-                b"FREQ" if !matches!(options.access_stats, Some(AccessStat::Idle(_))) => {
+                b"FREQ" if !matches!(options.access_stats, Some(Idle(_))) => {
                     let invalid =
                         |_| static_error("ERR Invalid FREQ value, must be >= 0 and <= 255");
-                    options.access_stats =
-                        Some(AccessStat::Frequency(number()?.try_into().map_err(invalid)?));
+                    options.access_stats = Some(Frequency(number()?.try_into().map_err(invalid)?));
                 }
                 _ => return Err(SYNTAX),
             }

@@ -5,7 +5,7 @@
 use sunstar_commands::Id;
 
 use crate::calls::failure::{NOT_AN_INTEGER, invalid_expiry, owned_error, static_error};
-use crate::calls::inline_args::Keyword;
+use crate::calls::inline_args::UppercaseArg;
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The form of an expiry argument: relative or absolute, in seconds or milliseconds.
@@ -45,9 +45,9 @@ impl ExpiryFormat {
             Self::InSeconds => number.checked_mul(1_000)?.checked_add(space.now()),
             Self::InMillis => number.checked_add(space.now()),
             Self::AtSeconds => {
-                Some(number.checked_mul(1_000)?.saturating_sub(space.wall_offset_ms()))
+                Some(number.checked_mul(1_000)?.saturating_sub(space.log_to_wall_ms()))
             }
-            Self::AtMillis => Some(number.saturating_sub(space.wall_offset_ms())),
+            Self::AtMillis => Some(number.saturating_sub(space.log_to_wall_ms())),
         }
     }
 }
@@ -104,7 +104,7 @@ impl ExpireConditions {
     fn parse(words: &[&[u8]]) -> Outcome<Self> {
         let mut conditions = Self::default();
         for word in words {
-            match &*Keyword::new(word) {
+            match &*UppercaseArg::new(word) {
                 b"NX" => conditions.if_no_ttl = true,
                 b"XX" => conditions.if_has_ttl = true,
                 b"GT" => conditions.only_later = true,
@@ -143,11 +143,11 @@ pub(super) fn ttl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
         None => -2,
         Some(0) => -1,
         Some(expiry) => {
-            let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
+            let base_ms = if is_relative { space.now() } else { -space.log_to_wall_ms() };
             let unit = if matches!(args.id(), Id::PTTL | Id::PEXPIRETIME) { 1 } else { 1_000 };
             let millis = expiry.saturating_sub(base_ms).saturating_add(unit / 2);
             if is_relative {
-                space.record_ttl_validity(millis % unit);
+                space.record_ttl_reply_valid_for(millis % unit);
             }
             millis / unit
         }

@@ -6,9 +6,9 @@ pub(super) mod sort;
 
 use sunstar_base::scope::database_of;
 use sunstar_commands::{GenericCommand, Id};
-use sunstar_store::slots::AccessStat;
+use sunstar_store::slots::KeyAccessStat::{Frequency, Idle};
 use sunstar_store::string::StrRef;
-use sunstar_store::table::{Entry, entry_cost, v3_memory_cost};
+use sunstar_store::table::{Entry, entry_cost, v3_entry_bytes};
 
 use crate::calls::failure::{
     Failure, NOT_AN_INTEGER, SYNTAX, static_error, unknown_subcommand, wrong_arity,
@@ -79,13 +79,14 @@ fn rename(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn move_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
     let shared =
-        space.entry(from).map_or(0, |entry| entry.shared_value_memory().under(space.rules()));
+        space.entry(from).map_or(0, |entry| entry.shared_value_memory().bytes_for(space.rules()));
     copy_value(space, from, database, to);
     let before = space.tables().journal_bytes();
     space.remove(from);
-    // The moved value shares memory with its undo journal copy, if the removal made one. Do not count those bytes twice.
+    // The removal may have saved the value for rollback, sharing memory with the new key's value. Do not count those
+    // bytes twice.
     let journaled = space.tables().journal_bytes() - before;
-    space.tables_mut().discount_moved_value(shared.min(journaled));
+    space.tables_mut().subtract_journal_bytes(shared.min(journaled));
 }
 
 fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
@@ -97,9 +98,10 @@ fn copy_value(space: &mut Keyspace<'_>, from: &[u8], database: u8, to: &[u8]) {
         expiry => expiry.saturating_add_signed(target - source),
     };
     if let Some(collection) = entry.collection().map(|it| it.shift_ttls(target - source)) {
-        return space.in_database(database, |space| space.store_until(to, collection, expiry));
+        return space
+            .in_database(database, |space| space.store_with_expiry(to, collection, expiry));
     }
-    if let Some(string) = entry.as_long().cloned() {
+    if let Some(string) = entry.as_long_string().cloned() {
         return space.in_database(database, |space| space.put_long_string(to, string, expiry));
     }
     let value = entry.value().to_vec();
@@ -161,9 +163,7 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     if !matches!(&sub[..], b"ENCODING" | b"REFCOUNT" | b"IDLETIME" | b"FREQ") {
         return Err(unknown_subcommand(&args));
     }
-    let [_, _, key] = args.all else {
-        return Err(wrong_arity(&[b"object|", &sub[..]].concat()));
-    };
+    let [_, _, key] = args.all else { return Err(wrong_arity(&[b"object|", &sub[..]].concat())) };
     let Some(entry) = space.look_up(key) else {
         reply.null();
         return Ok(());
@@ -171,17 +171,15 @@ pub(super) fn object(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     match (&sub[..], space.access_stats(key)) {
         (b"ENCODING", _) => reply.bulk(encoding(entry)),
         (b"REFCOUNT", _) => reply.integer(1),
-        (b"FREQ", Some(AccessStat::Frequency(count))) => reply.integer(count.into()),
-        (b"IDLETIME", Some(AccessStat::Idle(millis))) => {
-            reply.integer((millis / 1_000).cast_signed());
-        }
-        (b"IDLETIME", Some(AccessStat::Frequency(_))) => {
+        (b"FREQ", Some(Frequency(count))) => reply.integer(count.into()),
+        (b"IDLETIME", Some(Idle(millis))) => reply.integer((millis / 1_000).cast_signed()),
+        (b"IDLETIME", Some(Frequency(_))) => {
             return Err(static_error(
                 "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when \
                  switching between policies at runtime LRU and LFU data will take some time to adjust.",
             ));
         }
-        (b"IDLETIME", None) if space.uses_redis_reply_fixes() => reply.integer(0),
+        (b"IDLETIME", None) if space.has_redis_compatible_replies() => reply.integer(0),
         (b"IDLETIME", None) => {
             return Err(static_error("ERR the time of a key's last use is not tracked"));
         }
@@ -202,7 +200,7 @@ fn encoding(entry: &Entry) -> &'static [u8] {
     if let Some(collection) = entry.collection() {
         return collection.encoding().as_bytes();
     }
-    let Some(value) = entry.text().and_then(StrRef::as_short) else { return b"raw" };
+    let Some(value) = entry.as_string().and_then(StrRef::as_short) else { return b"raw" };
     match number::to_i64(value) {
         Some(_) => b"int",
         None if value.len() <= EMBSTR_BYTES_MAX => b"embstr",
@@ -225,11 +223,8 @@ pub(super) fn memory_usage(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     }
     let rules = space.rules();
     let cost = |entry: &Entry| {
-        if rules.reports_allocated_sizes() {
-            entry_cost(entry).under(rules)
-        } else {
-            v3_memory_cost(entry)
-        }
+        let is_exact = rules.reports_allocated_sizes();
+        if is_exact { entry_cost(entry).bytes_for(rules) } else { v3_entry_bytes(entry) }
     };
     match space.entry(args[2]).map(cost) {
         Some(bytes) => reply.integer(bytes.cast_signed()),

@@ -35,17 +35,17 @@ struct SortOptions<'a> {
 pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let mut options = SortOptions::parse(space, args)?;
     let source = source_collection(space, args[1])?;
-    options.force_set_order(space, source.kind() == Kind::Set);
+    options.force_sorting_of_set(space, source.kind() == Kind::Set);
     let chosen = options.select_elements(space, &source)?;
     let count = chosen.len() * options.get_patterns.len();
-    work::check_limits(count)?;
+    work::check_work_limits(count)?;
     let mut wanted =
         chosen.iter().flat_map(|&it| options.get_patterns.iter().map(move |&get| (get, it)));
     let Some(destination) = options.store_key else {
         reply.array(count);
         return wanted.try_for_each(|(pattern, element)| {
             reply.maybe_bulk(look_up_pattern(space, pattern, element).as_deref());
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
             reply.check_size()
         });
     };
@@ -61,12 +61,12 @@ pub(crate) fn sort(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 /// Returns whether a `SORT` reads keys that it does not name.
-pub(crate) fn has_patterns(args: Args<'_>) -> bool {
+pub(crate) fn has_key_patterns(args: Args<'_>) -> bool {
     args.command.keys.iter().any(|keys| keys.sort_pattern(args.all).is_some())
 }
 
-/// Returns whether this is a script's `SORT … BY`, which may have to sort a set for a deterministic order. Another
-/// group could not run it alike, as it would not know that a script called it.
+/// Returns whether a script is calling `SORT … BY`, which may then have to sort a set to be deterministic. If the
+/// command were forwarded to another group, that group would not know of the script, and could use another order.
 pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> bool {
     space.is_in_script
         && space.rules().orders_distant_sets()
@@ -77,14 +77,14 @@ pub(crate) fn is_ordered_for_script(space: &Keyspace<'_>, args: Args<'_>) -> boo
 pub(crate) fn keys_of_patterns(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<BTreeSet<Vec<u8>>> {
     let (options, source) = (SortOptions::parse(space, args)?, source_collection(space, args[1])?);
     let patterns: Vec<_> = options.by_pattern.into_iter().chain(options.get_patterns).collect();
-    work::check_limits(source.len() * patterns.len())?;
+    work::check_work_limits(source.len() * patterns.len())?;
     let texts =
         source.iter().map(|it| if source.kind() == Kind::List { it.value } else { it.name });
     let named = texts
         .flat_map(|text| patterns.iter().filter_map(move |it| expand_pattern(space, it, text)));
     let (mut keys, mut bytes) = (BTreeSet::new(), 0);
     for (key, _) in named {
-        sunstar_meter::charge_if_version_counts(key.len() as u64 / 2);
+        sunstar_meter::charge_version_gated(key.len() as u64 / 2);
         bytes += ELEMENT_OVERHEAD_BYTES + key.len();
         // Count the keys' memory twice, because the caller makes a copy of them.
         space.check_working_memory(2 * bytes)?;
@@ -94,27 +94,26 @@ pub(crate) fn keys_of_patterns(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<
 }
 
 /// A `SORT` with a small `LIMIT`, split into two commands: one selects the elements, the other applies `GET` and `STORE`.
-pub(crate) struct TwoStepSort {
+pub(crate) struct SelectThenFetchSort {
     /// The `SORT_RO` command that returns the elements within the `LIMIT`.
     pub(crate) select_command: Vec<Vec<u8>>,
-    /// The command that applies `GET` and `STORE`, run on a list of the selected elements instead of the source.
-    pub(crate) finish_command: Vec<Vec<u8>>,
+    /// The second `SORT`, which applies `GET` and `STORE` to a list of the elements that `select_command` returned.
+    pub(crate) fetch_command: Vec<Vec<u8>>,
 }
 
-impl TwoStepSort {
+impl SelectThenFetchSort {
     /// Splits a `SORT`. `None` if it sorts by other keys, or may choose more than `count_max` elements.
-    pub(crate) fn split(
+    pub(crate) fn from_sort_args(
         space: &Keyspace<'_>,
         args: Args<'_>,
         is_set: bool,
         count_max: usize,
     ) -> Outcome<Option<Self>> {
         let mut options = SortOptions::parse(space, args)?;
-        options.force_set_order(space, is_set);
+        options.force_sorting_of_set(space, is_set);
         let is_own = options.is_unsorted || options.by_pattern.is_none();
-        let Some(count) = options.count.filter(|&it| is_own && it <= count_max) else {
-            return Ok(None);
-        };
+        let count = options.count.filter(|&it| is_own && it <= count_max);
+        let Some(count) = count else { return Ok(None) };
         let [offset, count] = [options.offset, count].map(|it| it.to_string().into_bytes());
         let mut select: Vec<&[u8]> = vec![b"SORT_RO", args[1], b"LIMIT", &offset, &count];
         select.extend(options.is_unsorted.then_some(BY_NOSORT_ARGS).into_iter().flatten());
@@ -124,7 +123,7 @@ impl TwoStepSort {
         finish.extend(options.get_patterns.iter().flat_map(|&get| [b"GET", get]));
         finish.extend(options.store_key.into_iter().flat_map(|key| [b"STORE", key]));
         let owned = |words: Vec<&[u8]>| words.into_iter().map(<[u8]>::to_vec).collect();
-        Ok(Some(Self { select_command: owned(select), finish_command: owned(finish) }))
+        Ok(Some(Self { select_command: owned(select), fetch_command: owned(finish) }))
     }
 }
 
@@ -165,7 +164,7 @@ impl<'a> SortOptions<'a> {
     }
 
     /// Sorts a set despite `BY nosort`, because a set has no order of its own that could be stored or shown to a script.
-    fn force_set_order(&mut self, space: &Keyspace<'_>, is_set: bool) {
+    fn force_sorting_of_set(&mut self, space: &Keyspace<'_>, is_set: bool) {
         if self.is_unsorted && is_set && (self.store_key.is_some() || space.is_in_script) {
             (self.is_unsorted, self.alphabetic, self.by_pattern) = (false, true, None);
         }
@@ -207,9 +206,8 @@ impl<'a> SortOptions<'a> {
             rows.push((key, element));
         }
         let compared = if self.alphabetic { bytes } else { source.size() } as u64;
-        sunstar_meter::charge_if_version_counts(
-            compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION,
-        );
+        let cost = compared * u64::from(len.max(1).ilog2()) / BYTES_PER_INSTRUCTION;
+        sunstar_meter::charge_version_gated(cost);
         work::sort_by(&mut rows, |(one, _), (other, _)| {
             sunstar_meter::tick(one.1.as_ref().map_or(one.2.len(), Vec::len) as u64 / 64);
             let order = one.partial_cmp(other).expect("no weight is NaN");
@@ -228,18 +226,18 @@ fn parse_weight(weight: Option<&[u8]>) -> Outcome<f64> {
     }
 }
 
-/// Checks that all keys of a pattern are accessible. In a single-slot call, its hash tag must end before the `*`.
+/// Checks that `SORT` may read every key that a `BY` or `GET` pattern can name. If the command is confined to one slot,
+/// the pattern needs that slot's complete hash tag before the `*`.
 fn check_pattern<'a>(pattern: &'a [u8], space: &Keyspace<'_>, option: &str) -> Outcome<&'a [u8]> {
     let is_confined = split_once(pattern, b"*").is_none_or(|(prefix, _)| {
         let tag = split_once(prefix, b"{").and_then(|(_, rest)| split_once(rest, b"}"));
         tag.is_some_and(|(tag, _)| !tag.is_empty()) && Slot::of_key(prefix) == space.slot
     });
     if is_confined && pattern.contains(&b'*') {
-        space.check_lock(KeyLock::of_slot(space.slot, LockMode::Shared))?;
+        space.check_lock(KeyLock::of_whole_slot(space.slot, LockMode::Shared))?;
     }
-    if (is_confined || space.check_all_slots_readable().is_ok())
-        && pattern.len() <= space.tables().context().key_len_max()
-    {
+    let is_readable = is_confined || space.check_all_slots_readable().is_ok();
+    if is_readable && pattern.len() <= space.tables().log_context().key_len_max() {
         return Ok(pattern);
     }
     if (space.may_cross_groups || space.may_queue_for_lock()) && !is_confined {
@@ -260,7 +258,7 @@ fn look_up_pattern(space: &Keyspace<'_>, pattern: &[u8], element: &[u8]) -> Opti
         }
         (key, None) => space.look_up_value(&key).ok()?.map(StrRef::to_vec),
     }?;
-    sunstar_meter::charge_if_version_counts(value.len() as u64 / 16);
+    sunstar_meter::charge_version_gated(value.len() as u64 / 16);
     Some(value)
 }
 
@@ -271,7 +269,7 @@ fn expand_pattern<'a>(
     element: &[u8],
 ) -> Option<(Vec<u8>, Option<&'a [u8]>)> {
     let (prefix, rest) = split_once(pattern, b"*")
-        .filter(|_| element.len() <= space.tables().context().key_len_max())?;
+        .filter(|_| element.len() <= space.tables().log_context().key_len_max())?;
     let with_field = split_once(rest, b"->").filter(|(_, field)| !field.is_empty());
     let (suffix, field) = with_field.map_or((rest, None), |(suffix, field)| (suffix, Some(field)));
     Some(([prefix, element, suffix].concat(), field))

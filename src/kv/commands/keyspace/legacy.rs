@@ -9,18 +9,17 @@ use super::slots;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 use crate::planted::{PlantedBug, is_planted};
 
-/// Runs `FLUSHDB` or `FLUSHALL` as older cluster versions do: limited by the total number of table entries, and leaving
-/// the remaining entries in a different order.
+/// Runs `FLUSHDB` or `FLUSHALL` exactly as cluster versions 3 and 4 did, to replay their logs. Unlike the current
+/// flush, it fails if the tables have too many entries, and leaves the surviving entries in another order.
 pub(super) fn flush(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     debug_assert!(!space.rules().meters_flushes() || is_planted(PlantedBug::CommitMeetsLimit));
     check_entry_limit(entries_in_range(space))?;
     let saved_scope = space.scope;
-    for database in
-        (0..DATABASES).filter(|&it| it == saved_scope.database || args.id() == Id::FLUSHALL)
-    {
+    let flushes_all = args.id() == Id::FLUSHALL;
+    for database in (0..DATABASES).filter(|&it| it == saved_scope.database || flushes_all) {
         for slot in all_slots(space)? {
             while space.tables().keys_in(slot, database) > 0 {
-                work::check_limits(0)?;
+                work::check_work_limits(0)?;
                 space.in_scope(slot, Scope::of(database), |it| {
                     slots::flush_slot(it, args, &mut Reply::default())
                 })?;

@@ -22,9 +22,9 @@ use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, work};
 use crate::planted::{PlantedBug, is_planted};
 
-/// The limit on keys that a flush in a transaction removes one by one. Beyond it, or without memory for the journal,
-/// the flush runs as a cross-group transaction, whose last request needs no journal. Scripts are exempt: they would
-/// rerun for each step.
+/// The most keys that `FLUSHDB` or `FLUSHALL` in a transaction deletes one by one, with an undo log. With more keys, or
+/// no memory for that log, the flush uses two-phase commit, whose last step needs no undo. Scripts have no such limit,
+/// because each step of the commit would rerun them.
 const UNDOABLE_FLUSH_KEYS_MAX: u64 = 250_000;
 
 /// Returns whether the call is `KEYSPACE FLUSHALL` or `KEYSPACE FLUSHDB`.
@@ -41,9 +41,9 @@ pub(super) fn run_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut 
     }
     let mode = LockMode::new(args.command.is_read());
     match &space.slot_range {
-        // Only the slot range of the transaction's primary slot needs a lock check. Its other ranges have already
-        // waited until their locks were released.
-        Some(range) => space.check_lock(KeyLock::of_slot(*range.start(), mode))?,
+        // A cross-group transaction runs this once per slot range. The check matters only for the range whose first
+        // slot decides the commit: the other ranges have already waited for conflicting locks to be released.
+        Some(range) => space.check_lock(KeyLock::of_whole_slot(*range.start(), mode))?,
         None if space.tables().owns_all_slots()
             && !is_planted(PlantedBug::KeyspaceIgnoresHolds) =>
         {
@@ -106,15 +106,14 @@ fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     scan_page::write_reply(next_cursor, keys.into_iter().map(|(_, key)| key), reply)
 }
 
-/// Handles `SCAN` by returning whole slots, with the next slot as the cursor. Used by transactions that lock slot
-/// ranges, and before cluster version 5.
+/// Handles `SCAN` in its coarse form: each page has all keys of some slots, and the cursor is the next slot's number.
+/// Used in transactions that lock slot ranges, and before cluster version 5.
 fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (slots, entries) = next_scan_slots(space, args)?;
     check_entry_limit(entries)?;
     reply.array(2);
-    reply.bulk(
-        slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT).to_string().as_bytes(),
-    );
+    let next_cursor = slots.last().map_or(0, |last| (last.number() + 1) % SLOT_COUNT);
+    reply.bulk(next_cursor.to_string().as_bytes());
     write_keys(space, slots.into_iter(), &ScanArgs::parse(&args[2..], space.rules())?, reply)
 }
 
@@ -123,7 +122,7 @@ pub(super) fn next_scan_slots(space: &Keyspace<'_>, args: Args<'_>) -> Outcome<(
     let (cursor, search) =
         (slots::parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     let (mut slots, mut entries) = (Vec::new(), 0);
-    // Across groups each scan step costs two round trips, so pages are as large as possible.
+    // In a cross-group transaction each `SCAN` step costs two round trips, so ignore `COUNT` and scan the maximum.
     let count = if space.slot_range.is_some() { SCANNED_KEYS_MAX } else { search.count };
     for slot in all_slots(space)?.skip_while(|slot| u32::from(slot.number()) < cursor) {
         slots.push(slot);
@@ -181,9 +180,10 @@ fn remove_keys(space: &mut Keyspace<'_>) -> Outcome {
             break;
         }
         let entry = space.tables().slot_entries(slot, position).next();
-        if let Some(key) = entry.filter(|it| it.is_key_in(stored)).map(|it| it.key().to_vec()) {
+        let entry = entry.filter(|it| it.is_user_key_in_database(stored));
+        if let Some(key) = entry.map(|it| it.key().to_vec()) {
             space.remove(&key);
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
             space.check_memory(0)?;
         }
     }

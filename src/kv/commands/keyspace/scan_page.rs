@@ -43,11 +43,13 @@ impl<'a> ScanPage<'a> {
                 tables.scan_deterministic(slot, std::mem::take(&mut position), left);
             sunstar_meter::charge(2 + ENTRY_SCAN_COST * entries.len() as u64);
             let stored = space.physical_database(slot);
-            let found = entries.iter().filter(|(_, entry)| {
-                entry.is_key_in(stored) && !tables.is_expired(slot, entry) && search.matches(entry)
+            let found = entries.iter().filter(|(_, it)| {
+                it.is_user_key_in_database(stored)
+                    && !tables.is_expired(slot, it)
+                    && search.matches(it)
             });
             keys.extend(found.map(|&(position, entry)| (cursor_at(position), entry.key())));
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
             match entries.last() {
                 Some(&(position, _)) if has_more => {
                     return Ok(Self { keys, next_cursor: cursor_at(position) });
@@ -79,5 +81,5 @@ pub(crate) fn write_reply<'a>(
     reply.array(2);
     reply.bulk(Decimal::new(next.cast_signed()).as_slice());
     reply.array(keys.len());
-    keys.try_for_each(|key| reply.checked_bulk(key))
+    keys.try_for_each(|key| reply.bulk_within_size_limit(key))
 }

@@ -3,11 +3,11 @@
 use sunstar_base::{SLOT_COUNT, Slot};
 
 use super::slots::{ScanArgs, live_keys};
-use crate::calls::failure::{Failure, static_limit};
+use crate::calls::failure::{Failure, static_limit_error};
 use crate::calls::{Keyspace, Outcome, Reply, work};
 
-/// Returns the slots of the call's range, or all slots. Fails if the group has only some: a script that deletes by
-/// pattern would miss keys.
+/// Returns the slots that a command such as `KEYS` covers: its transaction's range, or else all slots. In that case it
+/// fails unless this group has them all, or a script that deletes by pattern would miss keys.
 pub(super) fn all_slots(space: &Keyspace<'_>) -> Outcome<impl Iterator<Item = Slot> + use<>> {
     let error = "ERR a script can use the whole keyspace only if one group has all slots";
     let numbers = match &space.slot_range {
@@ -15,7 +15,7 @@ pub(super) fn all_slots(space: &Keyspace<'_>) -> Outcome<impl Iterator<Item = Sl
         None => match space.check_all_slots_readable() {
             Ok(()) => 0..SLOT_COUNT,
             Err(Failure::Locked) => return Err(Failure::Locked),
-            Err(_) => return Err(static_limit(error)),
+            Err(_) => return Err(static_limit_error(error)),
         },
     };
     Ok(numbers.filter_map(Slot::new).inspect(|_| sunstar_meter::charge(2)))
@@ -34,7 +34,7 @@ pub(super) fn entries_in_range(space: &Keyspace<'_>) -> u64 {
 }
 
 pub(super) fn check_entry_limit(entries: u64) -> Outcome {
-    work::check_limits(usize::try_from(entries).unwrap_or(usize::MAX))
+    work::check_work_limits(usize::try_from(entries).unwrap_or(usize::MAX))
 }
 
 pub(super) fn write_keys(
@@ -45,7 +45,7 @@ pub(super) fn write_keys(
 ) -> Outcome {
     let found: Vec<_> =
         slots.flat_map(|slot| live_keys(space, slot, 0)).filter(|it| search.matches(it)).collect();
-    work::check_limits(0)?;
+    work::check_work_limits(0)?;
     reply.array(found.len());
-    found.iter().try_for_each(|entry| reply.checked_bulk(entry.key()))
+    found.iter().try_for_each(|entry| reply.bulk_within_size_limit(entry.key()))
 }

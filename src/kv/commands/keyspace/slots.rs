@@ -6,13 +6,13 @@ use sunstar_base::{Rules, Slot};
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::Entry;
 
-use crate::calls::arguments::{is_arg, is_no_values_option};
+use crate::calls::arguments::{is_arg, is_novalues_or_noscores};
 use crate::calls::failure::{NOT_AN_INTEGER, SYNTAX, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 use crate::locks::conflicts::has_prepared_writes;
 
 /// The most keys that one `FLUSHSLOT` removes, if it cannot drop all of them at once.
-const FLUSHED_KEYS_MAX: usize = 1_024;
+const KEYS_PER_FLUSHSLOT_MAX: usize = 1_024;
 
 /// The approximate limit on the keys that one `SCANSLOT` examines.
 pub(crate) const SCANNED_KEYS_MAX: u64 = 10_000;
@@ -30,7 +30,7 @@ impl<'a> ScanArgs<'a> {
         let (mut count, mut pattern, mut type_name) = (10, None, None);
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            is_no_values_option(word, None, rules)?;
+            is_novalues_or_noscores(word, None, rules)?;
             let value = words.next().ok_or(SYNTAX)?;
             match &word.to_ascii_uppercase()[..] {
                 b"COUNT" => count = number::to_i64(value).ok_or(NOT_AN_INTEGER)?,
@@ -62,7 +62,7 @@ struct ScanResult<'a> {
 
 impl<'a> ScanResult<'a> {
     /// Scans a slot from `cursor`, until it ends or enough is found. Returns the next cursor, or 0 at the end.
-    fn scan(
+    fn scan_slot(
         &mut self,
         space: &'a Keyspace<'_>,
         slot: Slot,
@@ -74,7 +74,7 @@ impl<'a> ScanResult<'a> {
             cursor = tables.scan(slot, cursor, |entry| {
                 self.visited_count += 1;
                 sunstar_meter::tick(10);
-                let is_match = entry.is_key_in(stored)
+                let is_match = entry.is_user_key_in_database(stored)
                     && search.matches(entry)
                     && !tables.is_expired(slot, entry);
                 if is_match {
@@ -107,7 +107,7 @@ impl<'a> ScanResult<'a> {
 pub(crate) fn scan(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (cursor, search) = (parse_cursor(args[1])?, ScanArgs::parse(&args[2..], space.rules())?);
     let mut found = ScanResult::default();
-    let cursor = found.scan(space, space.slot, cursor, &search);
+    let cursor = found.scan_slot(space, space.slot, cursor, &search);
     reply.array(2);
     reply.bulk(cursor.to_string().as_bytes());
     found.write_keys(reply);
@@ -123,7 +123,7 @@ pub(crate) fn scan_slots(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     let mut run = served_slots_from(tables, space.slot).peekable();
     let mut next = space.slot.number();
     while let Some(slot) = run.next() {
-        cursor = found.scan(space, slot, cursor, &search);
+        cursor = found.scan_slot(space, slot, cursor, &search);
         next = slot.number() + u16::from(cursor == 0);
         if cursor != 0 || found.is_page_full(&search) {
             break;
@@ -148,7 +148,7 @@ pub(crate) fn parse_cursor(text: &[u8]) -> Outcome<u32> {
 /// Iterates over consecutive slots from `first`, while this group serves them and they have no prepared writes.
 pub(crate) fn served_slots_from(tables: &SlotTables, first: Slot) -> impl Iterator<Item = Slot> {
     (first.number()..).map_while(Slot::new).take_while(|&slot| {
-        tables.serves_or_has_slot_lock(slot) && !has_prepared_writes(tables, slot)
+        tables.is_slot_owned_and_unlocked(slot) && !has_prepared_writes(tables, slot)
     })
 }
 
@@ -198,7 +198,7 @@ pub(super) fn live_keys<'a>(
 ) -> impl Iterator<Item = &'a Entry> {
     let (tables, stored) = (space.tables(), space.physical_database(slot));
     let entries = tables.slot_entries(slot, from);
-    entries.filter(move |entry| entry.is_key_in(stored) && !tables.is_expired(slot, entry))
+    entries.filter(move |it| it.is_user_key_in_database(stored) && !tables.is_expired(slot, it))
 }
 
 /// Handles `SWAPSLOTS a b`: swaps two databases in consecutive slots served by this group. Replies with the next slot.
@@ -255,8 +255,9 @@ pub(crate) fn flush_slot(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Repl
     if key_count(space, slot) == space.tables().slot_totals(slot).1 {
         space.tables_mut().clear(slot);
     } else {
-        let entries = space.tables().slot_entries(slot, 0).filter(|entry| entry.is_key_in(stored));
-        let keys = entries.take(FLUSHED_KEYS_MAX).map(|entry| entry.key().to_vec());
+        let entries = space.tables().slot_entries(slot, 0);
+        let entries = entries.filter(|entry| entry.is_user_key_in_database(stored));
+        let keys = entries.take(KEYS_PER_FLUSHSLOT_MAX).map(|entry| entry.key().to_vec());
         for key in keys.collect::<Vec<_>>() {
             space.remove(&key);
         }

@@ -33,18 +33,18 @@ enum KeyChange<'a> {
     Keep,
     Remove,
     Put(&'a [u8]),
-    PutNumber(i64),
+    PutInteger(i64),
     Append(&'a [u8]),
 }
 
 /// Executes `operation`, which must not be a Redis call. Any status but `Ok` means that nothing was changed.
 pub(crate) fn execute(tables: &mut SlotTables, operation: &Operation<'_>) -> Outcome {
-    execute_at_location(tables, operation, operation.locate_key())
+    execute_with_key_location(tables, operation, operation.locate_key())
 }
 
 /// Like [`execute`], with the location of the key already computed.
 #[inline]
-pub(crate) fn execute_at_location(
+pub(crate) fn execute_with_key_location(
     tables: &mut SlotTables,
     operation: &Operation<'_>,
     at: Location,
@@ -56,15 +56,15 @@ pub(crate) fn execute_at_location(
         return (Status::WrongSlot, tables.owns(at.slot).into());
     }
     let (has_events, value_max) =
-        (tables.event_recorder().records_key_events(), tables.context().value_len_max());
+        (tables.event_recorder().records_key_events(), tables.log_context().value_len_max());
     if tables.tracks_usage() {
-        tables.touch(at, Name::of_key(operation.key()));
+        tables.touch(at, Name::of_user_key(operation.key()));
     }
-    let mut cursor = tables.cursor_at(at, Name::of_key(operation.key()));
+    let mut cursor = tables.cursor_at(at, Name::of_user_key(operation.key()));
     if is_wrong_type(operation, || cursor.entry()) {
         return (Status::WrongType, 0);
     }
-    let current = || cursor.entry().map(|it| it.text().unwrap_or_default());
+    let current = || cursor.entry().map(|it| it.as_string().unwrap_or_default());
     let (number, change) = match evaluate_operation(operation, value_max, current) {
         Ok(done) => done,
         Err(status) => return (status, 0),
@@ -111,7 +111,7 @@ fn evaluate_operation<'a, 'h>(
         Operation::Increment { delta, .. } => {
             let old = current().map_or(Some(0), |text| decimal::read(text.as_short()?));
             let new = old.ok_or(Status::NotANumber)?.checked_add(delta).ok_or(Status::Overflow)?;
-            Ok((new, KeyChange::PutNumber(new)))
+            Ok((new, KeyChange::PutInteger(new)))
         }
         // Redis calls are executed by `commands::entry`, and are not allowed in an atomic batch.
         Operation::Call { .. } => Err(Status::UnknownCommand),
@@ -132,7 +132,7 @@ impl KeyChange<'_> {
             Self::Keep => {}
             Self::Remove => cursor.remove(),
             Self::Put(value) => cursor.put(value),
-            Self::PutNumber(number) => cursor.put_keep_ttl(Decimal::new(number).as_slice()),
+            Self::PutInteger(number) => cursor.put_keep_ttl(Decimal::new(number).as_slice()),
             Self::Append(tail) => cursor.append(tail),
         }
     }
@@ -143,7 +143,7 @@ impl KeyChange<'_> {
             Self::Keep => return,
             Self::Remove => DEL_EVENT,
             Self::Put(_) => (b'$', "set"),
-            Self::PutNumber(_) => (b'$', "incrby"),
+            Self::PutInteger(_) => (b'$', "incrby"),
             Self::Append(_) => (b'$', "append"),
         };
         if cursor.entry().is_none() {
@@ -157,7 +157,7 @@ impl KeyChange<'_> {
 mod tests {
     use sunstar_base::limits::VALUE_MAX;
     use sunstar_base::{ClusterVersion, Rules, Slot, SlotSet};
-    use sunstar_store::slots::{LogContext, Ownership};
+    use sunstar_store::slots::{LogEntryContext, Ownership};
 
     use super::*;
 
@@ -170,11 +170,11 @@ mod tests {
         operations: &[Operation<'_>],
     ) -> (Vec<Outcome>, Option<Vec<u8>>) {
         let mut tables = SlotTables::new(Ownership::new(&SlotSet::full()));
-        tables.set_log_context(LogContext { rules, ..LogContext::default() });
+        tables.set_log_context(LogEntryContext { rules, ..LogEntryContext::default() });
         let outcomes = operations.iter().map(|operation| execute(&mut tables, operation)).collect();
         let key = operations[0].key();
-        let entry = tables.live_entry(Slot::of_key(key), Name::of_key(key));
-        (outcomes, entry.and_then(Entry::text).map(StrRef::to_vec))
+        let entry = tables.live_entry(Slot::of_key(key), Name::of_user_key(key));
+        (outcomes, entry.and_then(Entry::as_string).map(StrRef::to_vec))
     }
 
     #[test]
@@ -219,13 +219,9 @@ mod tests {
     fn compare_and_set_tells_absent_from_empty() {
         let key = &b"k"[..];
         let set = |expected, value| Operation::CompareAndSet { key, expected, value };
-        let (outcomes, stored) = run(&[
-            set(Some(b""), b"a"),
-            set(None, b""),
-            set(None, b"b"),
-            set(Some(b""), b"c"),
-            set(Some(b""), b"d"),
-        ]);
+        let if_empty = |value| set(Some(b""), value);
+        let (outcomes, stored) =
+            run(&[if_empty(b"a"), set(None, b""), set(None, b"b"), if_empty(b"c"), if_empty(b"d")]);
         let (done, failed) = ((Status::Ok, 0), (Status::CompareFailed, 0));
         assert_eq!(outcomes, [failed, done, failed, done, failed]);
         assert_eq!(stored.as_deref(), Some(&b"c"[..]));

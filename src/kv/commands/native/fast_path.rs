@@ -19,7 +19,7 @@ use crate::locks::conflicts::LockRequester;
 use crate::locks::leases;
 use crate::planted::{PlantedBug, is_planted};
 
-/// An upper bound on the instructions of a fast-path call, even one that replaces the longest inline value.
+/// The worst-case instruction cost of a fast-path `SET` or `EXPIRE`, including overwriting a `VALUE_MAX` value.
 pub(crate) const FAST_PATH_WORK_MAX: u64 = VALUE_MAX as u64;
 
 /// A parsed fast-path command: `SET` (with optional `EX`, `PX` or `NX`), `SETEX`, `PSETEX`, `EXPIRE` or `PEXPIRE`.
@@ -46,16 +46,16 @@ pub(crate) fn try_execute(tables: &mut SlotTables, slot: Slot, call: &[u8]) -> O
     if may_match && is_plain() { execute(tables, slot, nonce, call) } else { None }
 }
 
-/// Returns whether a key is unlocked, or locked by pipeline `nonce` with a lease that needs no renewal.
+/// Returns whether a key is unlocked, or locked by the caller's own pipeline (`nonce`) with enough lease left.
 #[inline(never)]
 fn may_write(tables: &SlotTables, at: Location, nonce: Option<u64>) -> bool {
     let is_entered = nonce.is_none_or(|nonce| {
         leases::find_by_owner(tables, at.slot, LockKind::Pipeline, nonce)
             .is_some_and(|it| !leases::needs_renewal(tables, it))
     });
-    let requester = LockRequester { owner: nonce, priority: None };
+    let requester = LockRequester { owner_id: nonce, priority: None };
     let is_free =
-        requester.blocking_lock(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none();
+        requester.conflicting_lock(tables, KeyLock::of_key(at, LockMode::Exclusive)).is_none();
     is_entered && (is_free || is_planted(PlantedBug::DirectWritePassesLock))
 }
 
@@ -69,8 +69,8 @@ fn execute(
     let mut arguments = Arguments::new();
     let args = arguments.parse(call)?;
     let FastPathWrite { key, value, ttl_ms, only_if_absent } = FastPathWrite::parse(args)?;
-    let (at, name) = (Location::of_key(key), Name::of_key(key));
-    if at.slot != slot || key.len() > tables.context().key_len_max() {
+    let (at, name) = (Location::of_key(key), Name::of_user_key(key));
+    if at.slot != slot || key.len() > tables.log_context().key_len_max() {
         return None;
     }
     if (nonce.is_some() || tables.has_locks()) && !may_write(tables, at, nonce) {
@@ -81,12 +81,13 @@ fn execute(
         None => 0,
     };
     let current = tables.live_entry_at(at, name);
-    // Overwriting a collection takes the slow path, because clients may be blocked on a stream.
+    // Leave overwriting a collection to the slow path: it may be a stream whose blocked readers must be woken.
     if value.is_some() && current.is_some_and(|current| current.kind().is_some()) {
         return None;
     }
     let exists = current.is_some();
-    work::start_meter(FAST_PATH_WORK_MAX, work::meter_policy(tables.context().rules));
+    let work_limits = work::command_work_limits(tables.log_context().rules);
+    work::start_meter(FAST_PATH_WORK_MAX, work_limits);
     work::charge_command(args);
     tables.touch(at, name);
     let reply: &[u8] = match value {

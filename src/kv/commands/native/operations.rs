@@ -16,7 +16,7 @@ const OPERATION_BASE_COST: u64 = 60;
 pub(crate) fn run(space: &mut Keyspace<'_>, args: &[&[u8]], reply: &mut Reply) -> Outcome {
     reply.push_raw(&[RAW]);
     for (position, fields) in operations_of(args).ok_or(MALFORMED)?.into_iter().enumerate() {
-        // A limit error is used because it rolls back the preceding operations.
+        // Report bad input as an exceeded limit, because that kind of error also undoes the batch's earlier operations.
         let operation =
             decode_operation(fields).ok_or_else(|| limit_error(MALFORMED.message().to_owned()))?;
         space.check_key(fields.key).map_err(|failure| limit_error(failure.message().to_owned()))?;

@@ -8,7 +8,7 @@ use crate::calls::failure::{NOT_AN_INTEGER, static_error, wrong_arity};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 use crate::commands::cross::all_slots;
 
-/// Executes a gateway command that the command table allows in scripts.
+/// Executes, inside a script, a command such as `PING` or `TIME` that otherwise the gateway answers itself.
 pub(crate) fn run_builtin(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let handler = match args.id() {
         Id::ECHO | Id::PING => echo,
@@ -66,7 +66,7 @@ fn select(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 /// Handles `TIME`: replies with the log entry's timestamp, which is constant while the script runs.
 fn time(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    space.remote_calls.iter_mut().for_each(|remote| remote.has_read_clock = true);
+    space.cross_slot_requests.iter_mut().for_each(|remote| remote.has_read_clock = true);
     let millis = space.unix_ms();
     reply.array(2);
     reply.bulk((millis / 1_000).to_string().as_bytes());

@@ -8,7 +8,8 @@ use crate::calls::failure::{Failure, MALFORMED, static_error};
 use crate::calls::{Keyspace, Outcome};
 use crate::state::sources::script_sha1;
 
-/// The error for an unknown script in a call uploaded in chunks, which [`has_missing_source`] cannot check first.
+/// The error for an unknown script hash. [`has_missing_source`] normally catches that earlier, but cannot look into a
+/// command that is uploaded in chunks.
 const SOURCE_MISSING: Failure =
     static_error("NOSCRIPT the group does not have the source: send it with the call");
 
@@ -38,13 +39,13 @@ pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Outcome {
         };
         space.script_sources.insert(*name, source);
     }
-    // New sources are cached last, because they may evict sources that this call refers to.
+    // Cache the new scripts only now. Doing so earlier could evict a script that this call refers to by hash.
     for name in new {
         let source = space.script_sources[&name].clone();
         if space.is_in_log_entry() {
             space.state_mut().script_sources.insert(name, source);
         } else {
-            space.state().read_script_sources.borrow_mut().insert(name, source);
+            space.state().scripts_received_in_reads.borrow_mut().insert(name, source);
         }
     }
     Ok(())
@@ -53,6 +54,6 @@ pub(crate) fn load_sources(space: &mut Keyspace<'_>, list: &[u8]) -> Outcome {
 fn find_source(space: &Keyspace<'_>, name: &Name) -> Option<Rc<[u8]>> {
     let state = space.state();
     let from_read_cache =
-        || state.read_script_sources.borrow().get(name).filter(|_| !space.is_in_log_entry());
+        || state.scripts_received_in_reads.borrow().get(name).filter(|_| !space.is_in_log_entry());
     state.script_sources.get(name).or_else(from_read_cache)
 }

@@ -6,11 +6,12 @@
 use std::mem;
 
 use sunstar_base::limits::{LONG_CALL_MAX, LONG_KEY_MAX};
+use sunstar_commands::BehaviorInScripts::{Allowed, NotAllowed, ReplacedByCommand, UnknownCommand};
 use sunstar_commands::grants::Grants;
 use sunstar_commands::rights::{Denial, KeyAccess, Need, sort_pattern_error};
-use sunstar_commands::script_notes::{ScriptNote, encode_truncated};
-use sunstar_commands::{Command, Flags, Id, ScriptMode};
-use sunstar_lua::LimitIncrease;
+use sunstar_commands::script_notes::{ScriptEvent, encode_command_for_monitor};
+use sunstar_commands::{Command, Flags, Id};
+use sunstar_lua::ScriptLimitIncrease;
 
 use super::credit::ScriptCredit;
 use super::legacy::{self, BYTES_PER_INSTRUCTION, COMMAND_COST};
@@ -22,7 +23,7 @@ const NON_LOCAL_KEY_ERROR: &str =
 
 /// The reason that a script cannot call a command, regardless of permissions.
 enum CallError {
-    Unknown,
+    UnknownCommand,
     NotAllowed,
     Arity,
 }
@@ -34,9 +35,9 @@ pub(super) struct ScriptHost<'h, 'k> {
     /// The permissions of the script's user, or `None` if everything is permitted.
     pub(super) grants: Option<Grants<'h>>,
     /// The encoded size of `grants`, which is charged as work for each key that is checked.
-    pub(super) permissions_bytes: usize,
+    pub(super) encoded_permissions_len: usize,
     pub(super) may_write: bool,
-    /// The ID of the script's client, and whether `MONITOR` wants the script's commands.
+    /// The ID of the client that runs the script, and whether to report the script's commands to `MONITOR`.
     pub(super) client_id: &'h [u8],
     pub(super) is_monitored: bool,
     /// The limit error of the command that ended the script, if any.
@@ -51,19 +52,20 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
     }
 
     fn call_as(&mut self, name: &[u8], args: &[&[u8]], out: &mut Vec<u8>) -> u64 {
-        let (mut reply, mut work) = (self.space.inner_reply(mem::take(out)), COMMAND_COST);
+        let (mut reply, mut work) = (self.space.new_nested_reply(mem::take(out)), COMMAND_COST);
         let (bytes_before, is_undoable) =
-            (self.space.tables().v3_memory_bytes(), self.space.rolls_back_on_limit());
+            (self.space.tables().v3_memory_bytes(), self.space.rolls_back_if_over_limit());
         let mut outcome = self.execute(name, args, &mut reply, &mut work);
         if is_undoable && !outcome.as_ref().is_err_and(Failure::is_limit_error) {
             outcome = atomicity::check_call_limits(self.space, reply.len())
                 .and_then(|()| self.space.check_working_memory(2 * reply.len()))
                 .and(outcome);
         }
-        if let Err(failure) = outcome {
+        if let Err(mut failure) = outcome {
             let is_non_local = matches!(failure, Failure::SlotNotServed);
-            let failure =
-                if is_non_local && self.space.may_cross_groups { Failure::Locked } else { failure };
+            if is_non_local && self.space.may_cross_groups {
+                failure = Failure::Locked;
+            }
             if is_undoable && failure.is_limit_error() {
                 self.limit_error = Some(failure);
                 return u64::MAX;
@@ -96,11 +98,11 @@ impl sunstar_lua::Host for ScriptHost<'_, '_> {
     }
 
     fn logs(&self) -> bool {
-        self.space.remote_calls.as_ref().is_none_or(|remote| !remote.has_guessed_reply())
+        self.space.cross_slot_requests.as_ref().is_none_or(|remote| !remote.has_guessed_reply())
     }
 
-    fn take_credit(&mut self) -> Option<LimitIncrease> {
-        self.script_credit.as_mut()?.take_limit_increase()
+    fn take_credit(&mut self) -> Option<ScriptLimitIncrease> {
+        self.script_credit.as_mut()?.take_credit()
     }
 
     fn permits(&mut self, args: &[&[u8]]) -> Result<bool, String> {
@@ -122,7 +124,7 @@ impl ScriptHost<'_, '_> {
     ) -> Outcome {
         let args = self.resolve_command(args).map_err(|cause| {
             static_error(match cause {
-                CallError::Unknown => "ERR Unknown Redis command called from script",
+                CallError::UnknownCommand => "ERR Unknown Redis command called from script",
                 CallError::NotAllowed => "ERR This Redis command is not allowed from script",
                 CallError::Arity => "ERR Wrong number of args calling Redis command from script",
             })
@@ -133,7 +135,7 @@ impl ScriptHost<'_, '_> {
         }
         let bytes: usize = args.iter().map(|argument| argument.len()).sum();
         if self.space.rules().has_long_values() {
-            args.iter().try_for_each(|argument| self.space.check_value_length(argument.len()))?;
+            args.iter().try_for_each(|it| self.space.check_value_length(it.len()))?;
             if bytes > LONG_CALL_MAX {
                 return Err(Failure::TooLarge);
             }
@@ -141,7 +143,8 @@ impl ScriptHost<'_, '_> {
             legacy::check_argument_sizes(args, bytes)?;
         }
         if !self.space.rules().meters_calls() {
-            *work += bytes as u64 / BYTES_PER_INSTRUCTION + legacy::estimate_work(self.space, args);
+            *work += bytes as u64 / BYTES_PER_INSTRUCTION
+                + legacy::estimate_command_cost(self.space, args);
         }
         if let Some(keys) = &mut self.space.read_keys
             && args.command.has(Flags::READONLY)
@@ -155,15 +158,16 @@ impl ScriptHost<'_, '_> {
         let mut activity = self.space.state().script_activity.borrow_mut();
         activity.count_command(args.command, outcome.is_err());
         if self.is_monitored {
-            let call = &encode_truncated(name, &args.all[1..], activity.remaining_bytes());
-            activity.push(ScriptNote::MonitoredCommand { database, call });
+            let call =
+                &encode_command_for_monitor(name, &args.all[1..], activity.remaining_bytes());
+            activity.push(ScriptEvent::CommandForMonitor { database, call });
         }
         outcome
     }
 
     fn resolve_command<'a>(&self, all: &'a [&'a [u8]]) -> Result<Args<'a>, CallError> {
         let rules = self.space.rules();
-        let named = Command::named(all[0]).filter(|command| self.space.supports_command(command));
+        let named = Command::named(all[0]).filter(|it| self.space.supports_command(it));
         let named = named.map(|command| command.resolve_subcommand(all.get(1).copied()));
         let command = match named.map(|command| (command, command.in_scripts)) {
             Some((command, _))
@@ -172,10 +176,10 @@ impl ScriptHost<'_, '_> {
             {
                 return Err(CallError::NotAllowed);
             }
-            Some((command, ScriptMode::Runs)) => command,
-            Some((_, ScriptMode::RunsAs(call))) => call.command(),
-            Some((_, ScriptMode::NotAllowed)) => return Err(CallError::NotAllowed),
-            Some((_, ScriptMode::UnknownCommand)) | None => return Err(CallError::Unknown),
+            Some((command, Allowed)) => command,
+            Some((_, ReplacedByCommand(call))) => call.command(),
+            Some((_, NotAllowed)) => return Err(CallError::NotAllowed),
+            Some((_, UnknownCommand)) | None => return Err(CallError::UnknownCommand),
         };
         if command.arity_ok(all.len()) { Ok(Args { command, all }) } else { Err(CallError::Arity) }
     }
@@ -194,11 +198,11 @@ impl ScriptHost<'_, '_> {
             need => need,
         };
         let needs: Vec<_> = args.command.permissions(args.all).map(amend).collect();
-        sunstar_meter::charge_bytes(0, self.permissions_bytes * (1 + needs.len()));
+        sunstar_meter::charge_bytes(0, self.encoded_permissions_len * (1 + needs.len()));
         let result = grants.check(&name, &needs);
-        sunstar_meter::charge_if_version_counts(grants.take_steps() / 2);
+        sunstar_meter::charge_version_gated(grants.take_steps() / 2);
         result.map_err(|denial| {
-            let (reason, object) = match denial {
+            let (reason, denied_name) = match denial {
                 Denial::Unmet(_, Need::AllKeys(pattern)) if follows_redis_7_4 => {
                     return owned_error(sort_pattern_error(args.all, pattern));
                 }
@@ -210,8 +214,8 @@ impl ScriptHost<'_, '_> {
             };
             if is_called {
                 let (client, user, reason) = (self.client_id, grants.user, reason.as_bytes());
-                let object = &object[..object.len().min(LONG_KEY_MAX)];
-                let denial = ScriptNote::Denied { client, user, reason, object };
+                let denied_name = &denied_name[..denied_name.len().min(LONG_KEY_MAX)];
+                let denial = ScriptEvent::DeniedByAcl { client, user, reason, denied_name };
                 self.space.state().script_activity.borrow_mut().push(denial);
             }
             let [user, name] = [grants.user, &name].map(String::from_utf8_lossy);

@@ -5,7 +5,7 @@ use sunstar_base::SLOT_COUNT;
 use sunstar_base::limits::{CALL_MAX, DATABASES, VALUE_MAX};
 use sunstar_commands::{Flags, Id};
 
-use crate::calls::failure::{Failure, static_limit};
+use crate::calls::failure::{Failure, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keyspace::next_scan_slots;
 
@@ -19,9 +19,9 @@ pub(super) const BYTES_PER_INSTRUCTION: u64 = 8;
 const ELEMENT_COST: u64 = 30;
 
 /// Estimates a command's cost beyond that of its arguments and reply, from the sizes of its keys.
-pub(super) fn estimate_work(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
+pub(super) fn estimate_command_cost(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     debug_assert!(!space.rules().meters_calls());
-    // Select the command's cost per collection element, and the string bytes that it processes per instruction.
+    // Look up the command's rates: instructions per collection element, and string bytes per instruction.
     let (element_cost, bytes) = match args.id() {
         Id::DBSIZE | Id::FLUSHALL | Id::FLUSHDB | Id::KEYS | Id::RANDOMKEY | Id::SCAN => {
             return keyspace_command_cost(space, args);
@@ -42,7 +42,7 @@ pub(super) fn estimate_work(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
         | Id::ZDIFFSTORE
         | Id::ZUNION
         | Id::ZUNIONSTORE => (ELEMENT_COST, u64::MAX),
-        // These commands seldom look at every element.
+        // Intersections and range searches seldom look at every element, so charge a quarter of the cost.
         Id::SINTER
         | Id::SINTERCARD
         | Id::SINTERSTORE
@@ -74,7 +74,7 @@ pub(super) fn estimate_work(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     let entries = args.keys().filter_map(|key| space.entry(key));
     let cost = entries.map(|entry| match entry.collection() {
         Some(elements) => elements.len() as u64 * element_cost,
-        None => entry.text().unwrap_or_default().len() as u64 / bytes,
+        None => entry.as_string().unwrap_or_default().len() as u64 / bytes,
     });
     cost.sum()
 }
@@ -92,13 +92,13 @@ fn keyspace_command_cost(space: &Keyspace<'_>, args: Args<'_>) -> u64 {
     slots as u64 * u64::from(passes) * 2 + entries * ELEMENT_COST / 4
 }
 
-/// Checks the limits before cluster version 4 for a command whose arguments have this many `bytes`.
+/// Applies the argument limits of cluster versions below 4 to a script's command. `bytes` is its total size.
 pub(super) fn check_argument_sizes(args: Args<'_>, bytes: usize) -> Outcome {
     if bytes > CALL_MAX || args.id() != Id::RESTORE && args.iter().any(|it| it.len() > VALUE_MAX) {
         return Err(Failure::TooLarge);
     }
     if args.keys().any(<[u8]>::is_empty) && args.command.has(Flags::DENYOOM) {
-        return Err(static_limit("ERR empty keys are not supported"));
+        return Err(static_limit_error("ERR empty keys are not supported"));
     }
     Ok(())
 }

@@ -12,16 +12,16 @@ pub(super) mod registry;
 use sunstar_base::signal::Signal;
 use sunstar_commands::grants::Grants;
 use sunstar_commands::script_notes::{ALLOW_OOM, CLIENT_ID_PREFIX, MONITOR_FLAG};
-use sunstar_lua::{Invocation, OverLimit, Source};
+use sunstar_lua::{LimitExceeded, ScriptInvocation, Source};
 use sunstar_meter as meter;
 use sunstar_store::encoding::content_hash;
 
 use self::credit::ScriptCredit;
 use self::host::ScriptHost;
-use crate::calls::failure::{Failure, SYNTAX, limit_error, static_limit};
+use crate::calls::failure::{Failure, SYNTAX, limit_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 use crate::planted::{PlantedBug, is_planted};
-use crate::state::script_activity::ScriptStopTime;
+use crate::state::script_activity::ScriptAbortTime;
 
 /// The instruction limit of a script before cluster version 4.
 const LEGACY_WORK_MAX: usize = 50_000_000;
@@ -43,14 +43,16 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         return Err(SYNTAX);
     };
     let named = space.script_sources.get(source).cloned();
-    let source = named.as_ref().map_or(Source::Borrowed(source), Source::Shared);
+    let source = named.as_ref().map_or(Source::Borrowed(source), Source::RefCounted);
     let count = number::parse_u64(count).and_then(|count| usize::try_from(count).ok());
     let (keys, args) = count.and_then(|count| rest.split_at_checked(count)).ok_or(SYNTAX)?;
     let identity = || content_hash::of_bytes(content_hash::of_bytes(0, function), source.bytes());
     let overruns =
         if space.is_in_log_entry() { &space.state().over_limit_scripts[..] } else { &[] };
     if !overruns.is_empty() && overruns.contains(&identity()) {
-        return Err(static_limit("ERR not executed: the same script has just exceeded a limit"));
+        return Err(static_limit_error(
+            "ERR not executed: the same script has just exceeded a limit",
+        ));
     }
     let seed = if is_planted(PlantedBug::ScriptSeededLocally) {
         std::ptr::from_ref(space.tables()).addr()
@@ -58,9 +60,9 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         space.random_below(usize::MAX)
     };
     meter::charge(SCRIPT_BASE_COST + 30 * rest.len() as u64);
-    let (is_undoable, added_data) = (space.rolls_back_on_limit(), space.adds_data);
+    let (is_undoable, added_data) = (space.rolls_back_if_over_limit(), space.adds_data);
     let work_max = usize::try_from(space.work_max()).ok().filter(|_| space.rules().meters_calls());
-    let invocation = Invocation {
+    let invocation = ScriptInvocation {
         source,
         function: (!function.is_empty()).then_some(function),
         keys,
@@ -72,7 +74,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     };
     // As in Redis Cluster, a script may use undeclared keys if this group serves them.
     space.scope.is_across = true;
-    let (permissions_bytes, grants) =
+    let (encoded_permissions_len, grants) =
         (grants.len(), (!grants.is_empty()).then(|| Grants::read(grants)));
     space.is_in_script = true;
     let script_credit = space.rules().credits_scripts().then(|| ScriptCredit::new(space));
@@ -85,7 +87,7 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         space,
         reply,
         grants,
-        permissions_bytes,
+        encoded_permissions_len,
         may_write,
         client_id,
         is_monitored,
@@ -94,17 +96,17 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
     };
     let result = sunstar_lua::run(&invocation, &mut host);
     let is_oom = match &result {
-        Err(OverLimit::Memory(_)) => {
+        Err(LimitExceeded::Memory(_)) => {
             host.script_credit.as_ref().is_some_and(ScriptCredit::is_memory_capped)
         }
-        Err(OverLimit::Reply(_)) => matches!(reply.too_long_error(), Failure::NoMemory(_)),
+        Err(LimitExceeded::ReplySize(_)) => matches!(reply.too_long_error(), Failure::NoMemory(_)),
         _ => false,
     };
     let command_limit = host.limit_error.filter(|_| !meter::is_over_limit());
     let command_limit =
         command_limit.or_else(|| is_oom.then(|| space.budget.out_of_memory_error().into()));
-    // A script that runs while its group prepares a transaction has lower limits. If it exceeds them, the gateway runs
-    // it instead.
+    // A script that runs in the prepare phase of a cross-group transaction has lower limits. If it exceeds them, abort
+    // that step, so that the gateway runs the script itself.
     let must_abort = result.is_err() && space.key_usage.group_txn_step.is_some();
     let command_limit = command_limit.or_else(|| must_abort.then(|| space.abort_group_txn_step()));
     space.is_in_script = false;
@@ -112,17 +114,20 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         space.adds_data = added_data;
     }
     let has_overrun = match &result {
-        // Cluster version 3 also counted a script that merely returned a limit error's text as having exceeded the limit.
+        // In cluster version 3, a script also counts as over its limit if it merely returns the text of that error.
         Ok(reply) => !is_undoable && Signal::in_reply(reply) == Some(Signal::ScriptExceeded),
-        Err(exceeded) => command_limit.is_none() && !matches!(exceeded, OverLimit::Reply(_)),
+        Err(exceeded) => {
+            command_limit.is_none() && !matches!(exceeded, LimitExceeded::ReplySize(_))
+        }
     };
     let runs_again = matches!(command_limit, Some(Failure::Locked | Failure::NoMemory(_)));
     let mut activity = space.state().script_activity.borrow_mut();
     activity.end_script(!runs_again);
-    activity.last_script_stop =
-        if has_overrun { ScriptStopTime::JustNow } else { activity.last_script_stop };
+    activity.last_script_aborted_at =
+        if has_overrun { ScriptAbortTime::JustNow } else { activity.last_script_aborted_at };
     drop(activity);
-    // Remember the script, or a pipeline that repeats an infinite loop would block its group for minutes.
+    // Remember that this script exceeded its limit. Otherwise a pipeline of many calls to an endless script would run
+    // each one up to the limit, and block the group for minutes.
     if has_overrun && space.is_in_log_entry() {
         space.state_mut().over_limit_scripts.push(identity());
     }
@@ -130,9 +135,8 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
         Ok(result) => reply.push_raw(&result),
         Err(exceeded) if is_undoable => {
             let failure = command_limit.unwrap_or_else(|| limit_error(exceeded.into_text()));
-            return Err(
-                failure.with_message(|text| format!("{text}. The script has changed nothing"))
-            );
+            let explain = |text: &str| format!("{text}. The script has changed nothing");
+            return Err(failure.with_message(explain));
         }
         Err(exceeded) => reply.error(&exceeded.into_text()),
     }
@@ -141,9 +145,13 @@ fn run_lua(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outco
 
 /// Replies with the milliseconds since this replica last aborted a script for exceeding a limit, or null. Like any
 /// read, this waits for a running script to end.
-pub(super) fn ms_since_stop(space: &mut Keyspace<'_>, _: Args<'_>, reply: &mut Reply) -> Outcome {
-    match space.state().script_activity.borrow().last_script_stop {
-        ScriptStopTime::At(millis) if !space.is_in_log_entry() => {
+pub(super) fn ms_since_script_abort(
+    space: &mut Keyspace<'_>,
+    _: Args<'_>,
+    reply: &mut Reply,
+) -> Outcome {
+    match space.state().script_activity.borrow().last_script_aborted_at {
+        ScriptAbortTime::At(millis) if !space.is_in_log_entry() => {
             reply.integer(space.tables().read_time_ms().saturating_sub(millis).cast_signed());
         }
         _ => reply.null(),

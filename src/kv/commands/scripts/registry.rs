@@ -10,7 +10,7 @@ use sunstar_store::collection::{Collection, Kind, ValueFormat};
 use sunstar_store::encoding::content_hash;
 use sunstar_store::table::records::LIBRARIES_RECORD;
 
-use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit};
+use crate::calls::failure::{Failure, SYNTAX, owned_error, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The records that map SHA-1 to source: one for `SCRIPT LOAD`, and one for `EVAL`.
@@ -37,7 +37,8 @@ pub(crate) fn is_registry_record(name: &[u8], form: ValueFormat) -> bool {
 /// Handles `REGISTRY_RO`, which looks up stored scripts and function libraries.
 pub(crate) fn handle_read(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let records = [LOADED_SCRIPTS_RECORD, EVAL_SCRIPTS_RECORD].into_iter();
-    let scripts: Vec<_> = records.filter_map(|name| space.record(name)?.collection()).collect();
+    let scripts: Vec<_> =
+        records.filter_map(|name| space.internal_record(name)?.collection()).collect();
     let source_of = |sha: &[u8]| scripts.iter().find_map(|it| it.get(&sha.to_ascii_lowercase()));
     match args[1..] {
         [b"SOURCE", sha] => reply.maybe_bulk(source_of(sha)),
@@ -63,8 +64,8 @@ pub(crate) fn handle_write(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
         [b"KEEP", source] => return store_script(space, LOADED_SCRIPTS_RECORD, source, reply),
         [b"CACHE", source] => return store_script(space, EVAL_SCRIPTS_RECORD, source, reply),
         [b"FORGET"] => {
-            space.record_cursor(LOADED_SCRIPTS_RECORD).remove();
-            space.record_cursor(EVAL_SCRIPTS_RECORD).remove();
+            space.internal_record_cursor(LOADED_SCRIPTS_RECORD).remove();
+            space.internal_record_cursor(EVAL_SCRIPTS_RECORD).remove();
         }
         [subcommand @ (b"DELETE" | b"DISCARD"), name] => edit_libraries(space, &[], |all| {
             let removed = all.extract_if(.., |library| library[0] == name).count();
@@ -99,7 +100,7 @@ fn store_script(
     let (sha, chance) = (sunstar_lua::sha1_hex(source), space.random_below(usize::MAX));
     let is_full =
         |it: &Collection<'_>| it.len() >= EVAL_SCRIPTS_MAX || it.size() > EVAL_CACHE_BYTES_MAX;
-    space.record_cursor(record).edit(Kind::Hash, |scripts| {
+    space.internal_record_cursor(record).edit(Kind::Hash, |scripts| {
         if scripts.contains(sha.as_bytes()) {
             return;
         }
@@ -163,11 +164,11 @@ fn edit_libraries(
     let record =
         [&call_of([content_hash::of_bytes(0, &libraries).to_le_bytes()])[..], &libraries].concat();
     if record.len() > VALUE_MAX {
-        return Err(static_limit(
+        return Err(static_limit_error(
             "ERR all function libraries together would exceed 1 MiB: delete or shorten one",
         ));
     }
-    let mut cursor = space.record_cursor(LIBRARIES_RECORD);
+    let mut cursor = space.internal_record_cursor(LIBRARIES_RECORD);
     if libraries.is_empty() {
         cursor.remove();
     } else {
@@ -177,7 +178,7 @@ fn edit_libraries(
 }
 
 fn stored_libraries<'a>(space: &'a Keyspace<'_>) -> &'a [u8] {
-    space.record(LIBRARIES_RECORD).map_or(&[], |record| record.value())
+    space.internal_record(LIBRARIES_RECORD).map_or(&[], |record| record.value())
 }
 
 fn decode_library(bytes: &[u8]) -> Outcome<Library<'_>> {

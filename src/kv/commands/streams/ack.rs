@@ -6,7 +6,7 @@ use sunstar_store::collection::{ConsumerId, Delivery, PendingUpdate};
 use super::ids;
 use super::lookup::{self, truncate_for_error};
 use super::options::{parse_u64, take_value};
-use crate::calls::arguments::{at_least, is_arg};
+use crate::calls::arguments::{is_arg, parse_at_least};
 use crate::calls::failure::{Failure, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -27,14 +27,14 @@ pub(super) fn xnack(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let release = NackOptions::parse(&args.all[3..])?;
     let (ids, mut released) = (ids::parse_all(release.ids)?, 0);
     space.modify_collection(args[1], Stream, |stream| {
-        group.update(stream, &ids, &mut |stream, id, old| {
+        group.update_pending(stream, &ids, &mut |stream, id, old| {
             if old.is_none() && !(release.is_forced && stream.has_entry(id)) {
                 return PendingUpdate::Keep;
             }
             released += 1;
             let counted = old.map_or(0, |it| it.count.saturating_sub(release.is_silent.into()));
             let count = release.delivery_count.unwrap_or(counted);
-            PendingUpdate::Set(Delivery { owner: ConsumerId::UNOWNED, time_ms: 0, count })
+            PendingUpdate::SetDelivery(Delivery { owner: ConsumerId::UNOWNED, time_ms: 0, count })
         });
         if released > 0 {
             stream.put_group(args[2], &group);
@@ -70,7 +70,7 @@ impl<'a> NackOptions<'a> {
         }
         while let Some(word) = rest.split_off_first() {
             if let Some(count) = take_value(word, "IDS", &mut rest) {
-                let count = at_least(1, count, "ERR numids must be a positive integer")?;
+                let count = parse_at_least(1, count, "ERR numids must be a positive integer")?;
                 let mismatch = static_error("ERR number of IDs doesn't match numids");
                 release.ids = rest.split_off(..count).ok_or(mismatch)?;
             } else if let Some(count) = take_value(word, "RETRYCOUNT", &mut rest) {

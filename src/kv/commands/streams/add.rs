@@ -26,13 +26,13 @@ pub(super) fn xadd(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         if stream.is_empty() && options.no_mkstream {
             return Ok::<_, Failure>(None);
         }
-        let header = stream.header();
+        let header = stream.stream_header();
         let last_id = id.resolve(header.last_id, unix_ms)?;
         if !trims_like_redis {
-            // Cluster version 3 cannot roll back the added entry, so the trim's work limit is checked first.
+            // Check that trimming fits the CPU limit before adding the entry, as cluster version 3 cannot undo that.
             trim::checked_legacy_trim_range(stream, &options)?;
         }
-        stream.set_header(StreamHeader { last_id, ..header });
+        stream.set_stream_header(StreamHeader { last_id, ..header });
         stream.add_entry(last_id, fields, rules);
         if trims_like_redis {
             trim::trim_stream(stream, &options, rules)?;
@@ -66,12 +66,12 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     }
     let counts = space.rules().counts_removed_entries();
     space.modify_collection(args[1], Stream, |stream| {
-        let header = stream.header();
+        let header = stream.stream_header();
         if stream.is_empty() {
             return Err(NO_KEY_ERROR);
         } else if last_id < header.max_deleted_id {
             return too_small("ID", "current max_deleted_entry_id");
-        } else if !stream.ranks_after_id(last_id).is_empty() {
+        } else if !stream.entry_ranks_after_id(last_id).is_empty() {
             return too_small("ID", "the target stream top item");
         }
         let length = stream.entry_ranks().len();
@@ -83,7 +83,7 @@ pub(super) fn xsetid(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             _ => header.removed_count,
         };
         let max_deleted_id = deleted.unwrap_or(header.max_deleted_id);
-        stream.set_header(StreamHeader { last_id, max_deleted_id, removed_count });
+        stream.set_stream_header(StreamHeader { last_id, max_deleted_id, removed_count });
         if last_id < header.last_id {
             // The last ID was lowered, so a consumer group may already be past the IDs of future entries.
             stream.mark_entries_skipped(last_id);

@@ -8,16 +8,16 @@ use super::consumer::{GroupConsumer, is_idle, redelivery_update};
 use super::lookup::{self, truncate_for_error};
 use super::options::take_value;
 use super::{ids, replies};
-use crate::calls::arguments::{CollectionEnd, at_least, is_arg};
+use crate::calls::arguments::{CollectionEnd, is_arg, parse_at_least};
 use crate::calls::failure::{SYNTAX, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, number, work};
 
 /// How many pending entries `XAUTOCLAIM` looks at for each that it may return.
-const AUTOCLAIM_SCAN_FACTOR: usize = 10;
+const XAUTOCLAIM_SCAN_FACTOR: usize = 10;
 
 /// The default `COUNT` of `XAUTOCLAIM`, and the highest that Redis takes.
-const DEFAULT_COUNT: usize = 100;
-const COUNT_MAX: usize = usize::MAX >> 5;
+const XAUTOCLAIM_DEFAULT_COUNT: usize = 100;
+const XAUTOCLAIM_COUNT_MAX: usize = usize::MAX >> 5;
 
 /// The options of `XCLAIM` and `XAUTOCLAIM`.
 #[derive(Default)]
@@ -40,8 +40,8 @@ pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let group = lookup::consumer_group(&space.collection(args[1], Stream)?, args)?;
     let mut claim = ClaimOptions::from_args(args)?;
     let ids: Vec<_> = args[5..].iter().map_while(|id| ids::parse(id, 0).ok()).collect();
-    claim.read_options(&args[5 + ids.len()..], space.unix_ms())?;
-    GroupConsumer::update(space, [args[1], args[2], args[3]], group, |member, stream| {
+    claim.parse_claim_options(&args[5 + ids.len()..], space.unix_ms())?;
+    GroupConsumer::with_consumer(space, [args[1], args[2], args[3]], group, |member, stream| {
         if claim.last_id > member.group.last_id {
             stream.mark_entries_skipped(member.group.last_id);
             member.group.last_id = claim.last_id;
@@ -54,14 +54,14 @@ pub(super) fn xclaim(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (mut claim, first) =
         (ClaimOptions::from_args(args)?, ids::parse_bound(args[5], CollectionEnd::First)?);
-    let count = claim.read_count(&args[6..])?;
+    let count = claim.parse_autoclaim_options(&args[6..])?;
     let (stream, unix_ms) = (space.collection(args[1], Stream)?, space.unix_ms());
     let group = lookup::consumer_group(&stream, args)?;
     let (mut idle, mut gone, mut next) = (Vec::new(), Vec::new(), StreamId::ZERO);
     let mut entries = stream.entry_finder();
     for (attempts, (id, delivery)) in group.pending_from_id(&stream, first).enumerate() {
-        work::check_limits(idle.len() + gone.len())?;
-        if attempts == count * AUTOCLAIM_SCAN_FACTOR || idle.len() + gone.len() == count {
+        work::check_work_limits(idle.len() + gone.len())?;
+        if attempts == count * XAUTOCLAIM_SCAN_FACTOR || idle.len() + gone.len() == count {
             next = id;
             break;
         } else if !entries.contains(id) {
@@ -73,7 +73,7 @@ pub(super) fn claim_idle(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     drop(stream);
     reply.array(3);
     replies::write_id(next, reply);
-    GroupConsumer::update(space, [args[1], args[2], args[3]], group, |member, stream| {
+    GroupConsumer::with_consumer(space, [args[1], args[2], args[3]], group, |member, stream| {
         member.group.acknowledge(stream, &gone);
         claim.claim_entries(member, stream, &idle, reply)
     })??;
@@ -90,7 +90,7 @@ impl ClaimOptions {
     }
 
     /// Parses the options of `XCLAIM`.
-    fn read_options(&mut self, mut rest: &[&[u8]], unix_ms: u64) -> Outcome {
+    fn parse_claim_options(&mut self, mut rest: &[&[u8]], unix_ms: u64) -> Outcome {
         let integer = |option: &str, text| {
             number::to_i64(text).ok_or_else(|| {
                 owned_error(format!("ERR Invalid {option} option argument for XCLAIM"))
@@ -118,13 +118,13 @@ impl ClaimOptions {
     }
 
     /// Parses the options of `XAUTOCLAIM`, and returns its count.
-    fn read_count(&mut self, mut rest: &[&[u8]]) -> Outcome<usize> {
+    fn parse_autoclaim_options(&mut self, mut rest: &[&[u8]]) -> Outcome<usize> {
         const BAD_COUNT: &str = "ERR COUNT must be > 0";
-        let mut count = DEFAULT_COUNT;
+        let mut count = XAUTOCLAIM_DEFAULT_COUNT;
         while let Some(word) = rest.split_off_first() {
             if let Some(value) = take_value(word, "COUNT", &mut rest) {
-                count = Some(at_least(1, value, BAD_COUNT)?)
-                    .filter(|&it| it <= COUNT_MAX)
+                count = Some(parse_at_least(1, value, BAD_COUNT)?)
+                    .filter(|&it| it <= XAUTOCLAIM_COUNT_MAX)
                     .ok_or(static_error(BAD_COUNT))?;
             } else if is_arg(word, "JUSTID") {
                 self.omits_fields = true;
@@ -143,12 +143,12 @@ impl ClaimOptions {
         ids: &[StreamId],
         reply: &mut Reply,
     ) -> Outcome {
-        let (now, mut taken) = (member.first_delivery(), Vec::new());
+        let (now, mut taken) = (member.first_delivery_record(), Vec::new());
         // A client's clock may be ahead, so a future or negative time is clamped instead of rejected.
         let time_ms =
             self.delivery_time_ms.map_or(now.time_ms, |it| it.cast_unsigned().min(now.time_ms));
         let new = Delivery { time_ms, count: (!self.omits_fields).into(), ..now };
-        member.group.update(stream, ids, &mut |stream, id, old| {
+        member.group.update_pending(stream, ids, &mut |stream, id, old| {
             let old = match old {
                 _ if !stream.has_entry(id) => return PendingUpdate::Remove,
                 Some(old) if is_idle(old, self.min_idle_ms, now.time_ms) => old,
@@ -157,7 +157,7 @@ impl ClaimOptions {
             };
             taken.push(id);
             self.delivery_count.map_or(redelivery_update(old, new), |count| {
-                PendingUpdate::Set(Delivery { count, ..new })
+                PendingUpdate::SetDelivery(Delivery { count, ..new })
             })
         });
         if !taken.is_empty() {

@@ -17,7 +17,7 @@ pub(super) struct GroupConsumer {
 impl GroupConsumer {
     /// Runs `work` on a consumer of `group`, creating the consumer if needed, and stores any changes to either. `group`
     /// must be the stream's current state of `group_name`.
-    pub(super) fn update<T>(
+    pub(super) fn with_consumer<T>(
         space: &mut Keyspace<'_>,
         [key, group_name, name]: [&[u8]; 3],
         group: StreamGroup,
@@ -28,7 +28,7 @@ impl GroupConsumer {
         let (is_new, result) = space.modify_collection(key, Stream, |stream| {
             let (mut changed, existing) = (group, group.consumer(stream, name));
             if rules.searches_pending_entries() {
-                changed.make_searchable_if_small(stream);
+                changed.add_time_index_if_small(stream);
             }
             let consumer = existing.unwrap_or_else(|| changed.add_consumer(stream, name, seen_ms));
             let mut member = Self { group: changed, consumer: Consumer { seen_ms, ..consumer } };
@@ -47,7 +47,7 @@ impl GroupConsumer {
         Ok(result)
     }
 
-    pub(super) const fn first_delivery(&self) -> Delivery {
+    pub(super) const fn first_delivery_record(&self) -> Delivery {
         Delivery { owner: self.consumer.id, time_ms: self.consumer.seen_ms, count: 1 }
     }
 
@@ -60,7 +60,7 @@ impl GroupConsumer {
 /// Returns the update that replaces the delivery `old` with `new`, summing their delivery counts.
 pub(super) fn redelivery_update(old: Delivery, new: Delivery) -> PendingUpdate {
     let count = old.count.saturating_add(new.count).min(i64::MAX.cast_unsigned());
-    PendingUpdate::Set(Delivery { count, ..new })
+    PendingUpdate::SetDelivery(Delivery { count, ..new })
 }
 
 /// Returns whether an entry has been idle for `idle_ms` at `unix_ms`. Always true for an entry released by `XNACK`.

@@ -9,7 +9,7 @@ use super::ids;
 use super::lookup::emit_event;
 use super::options::{DeletePolicy, take_value};
 use super::references::GroupReferences;
-use crate::calls::arguments::at_least;
+use crate::calls::arguments::parse_at_least;
 use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
@@ -35,7 +35,7 @@ pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     let (options, mut deleted) = (&args[2 + usize::from(name.is_some())..], Vec::new());
     space.modify_collection(key, Stream, |stream| -> Outcome {
         let ((policy, texts), named_group) =
-            (read_options(options)?, name.and_then(|it| stream.group(it)));
+            (parse_options(options)?, name.and_then(|it| stream.group(it)));
         reply.array(texts.len());
         if stream.is_empty() || name.is_some() && named_group.is_none() {
             (0..texts.len()).for_each(|_| reply.integer(REPLY_NOT_FOUND));
@@ -43,11 +43,11 @@ pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
         }
         let references = GroupReferences::for_policy(stream, policy);
         for id in ids::parse_all(texts)? {
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
             reply.integer(
                 if named_group.is_some_and(|group| group.acknowledge(stream, &[id]) == 0) {
                     REPLY_NOT_FOUND
-                } else if references.is_protected(stream, id) {
+                } else if references.is_entry_referenced(stream, id) {
                     REPLY_STILL_REFERENCED
                 } else {
                     references.remove_pending(stream, &[id])?;
@@ -66,13 +66,13 @@ pub(super) fn delete_ids(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     Ok(())
 }
 
-fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Outcome<(DeletePolicy, &'a [&'a [u8]])> {
+fn parse_options<'a>(mut rest: &'a [&'a [u8]]) -> Outcome<(DeletePolicy, &'a [&'a [u8]])> {
     const WRONG_ID_COUNT: Failure =
         static_error("ERR The `numids` parameter must match the number of arguments");
     let (mut policy, mut ids) = (None, None);
     while let Some(word) = rest.split_off_first() {
         if let Some(count) = take_value(word, "IDS", &mut rest) {
-            let count = at_least(1, count, "ERR Number of IDs must be a positive integer")?;
+            let count = parse_at_least(1, count, "ERR Number of IDs must be a positive integer")?;
             ids = Some(rest.split_off(..count).ok_or(WRONG_ID_COUNT)?);
         } else {
             policy = Some(DeletePolicy::parse(word).filter(|_| policy.is_none()).ok_or(SYNTAX)?);
@@ -84,8 +84,8 @@ fn read_options<'a>(mut rest: &'a [&'a [u8]]) -> Outcome<(DeletePolicy, &'a [&'a
 /// Updates the stream's header for deleted entries. `counts`: whether this cluster version tracks how many were removed.
 fn record_deletions(stream: &mut Collection<'_>, ids: &[StreamId], counts: bool) {
     let Some(&highest) = ids.iter().max() else { return };
-    let StreamHeader { last_id, max_deleted_id, removed_count } = stream.header();
+    let StreamHeader { last_id, max_deleted_id, removed_count } = stream.stream_header();
     let removed_count = removed_count.saturating_add(if counts { ids.len() as u64 } else { 0 });
     let max_deleted_id = max_deleted_id.max(highest);
-    stream.set_header(StreamHeader { last_id, max_deleted_id, removed_count });
+    stream.set_stream_header(StreamHeader { last_id, max_deleted_id, removed_count });
 }

@@ -5,7 +5,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, StreamHeader};
 
-use super::lookup::{bad_subcommand, check_name_length, group_of_subcommand};
+use super::lookup::{bad_subcommand, check_name_length, consumer_group_from_args};
 use super::options::take_value;
 use super::{ids, replies};
 use crate::calls::arguments::{is_arg, parse_int};
@@ -33,7 +33,7 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
         }
         check_name_length(args[3])?;
         if stream.is_empty() {
-            stream.set_header(StreamHeader::default());
+            stream.set_stream_header(StreamHeader::default());
         }
         stream.add_group(args[3], position, rules);
         reply.ok();
@@ -45,7 +45,7 @@ pub(super) fn create(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 pub(super) fn set_id(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = GroupOptions::parse(args)?;
     edit_stream(space, args, &mut |stream| {
-        let mut group = group_of_subcommand(stream, args)?;
+        let mut group = consumer_group_from_args(stream, args)?;
         let (last, entries_read) = options.last_id_and_entries_read(stream, args)?;
         if last > group.last_id {
             stream.mark_entries_skipped(group.last_id);
@@ -72,7 +72,7 @@ pub(super) fn create_consumer(
 ) -> Outcome {
     let unix_ms = space.unix_ms();
     edit_stream(space, args, &mut |stream| {
-        let mut group = group_of_subcommand(stream, args)?;
+        let mut group = consumer_group_from_args(stream, args)?;
         check_name_length(args[4])?;
         let is_new = group.consumer(stream, args[4]).is_none();
         if is_new {
@@ -90,15 +90,15 @@ pub(super) fn delete_consumer(
     reply: &mut Reply,
 ) -> Outcome {
     edit_stream(space, args, &mut |stream| {
-        let group = group_of_subcommand(stream, args)?;
+        let group = consumer_group_from_args(stream, args)?;
         let Some(consumer) = group.consumer(stream, args[4]) else {
             reply.integer(0);
             return Ok(());
         };
-        replies::write_number(group.owned_count(stream, consumer.id), reply);
+        replies::write_number(group.pending_count_of(stream, consumer.id), reply);
         let mut next = Some(StreamId::ZERO);
         while let Some(first) = next {
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
             let ids: Vec<_> =
                 group.pending_ids(stream, consumer.id, first).take(IDS_PER_BATCH).collect();
             group.acknowledge(stream, &ids);
@@ -158,7 +158,7 @@ impl GroupOptions {
         let last = match (args[4], args.id()) {
             // Only repeated options can produce more than 8 arguments.
             _ if args.len() > 8 => return Err(bad_subcommand(args)),
-            (b"$", _) => counters.header.last_id,
+            (b"$", _) => counters.stream_header.last_id,
             (b"-", Id::XGROUP_SETID) => StreamId::ZERO,
             (b"+", Id::XGROUP_SETID) => StreamId::MAX,
             (id, _) => ids::parse(id, 0)?,

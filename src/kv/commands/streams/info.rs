@@ -4,7 +4,7 @@ use sunstar_rdb::StreamId;
 use sunstar_store::collection::Kind::Stream;
 use sunstar_store::collection::{Collection, Consumer, ConsumerId, LagCounters, StreamGroup};
 
-use super::lookup::{NO_KEY_ERROR, bad_subcommand, group_of_subcommand};
+use super::lookup::{NO_KEY_ERROR, bad_subcommand, consumer_group_from_args};
 use super::replies::{write_entry, write_id, write_number};
 use super::trim;
 use crate::calls::arguments::{abs_usize, is_arg, parse_int};
@@ -19,13 +19,13 @@ pub(super) fn xinfo_consumers(
     reply: &mut Reply,
 ) -> Outcome {
     let (stream, unix_ms) = (existing_stream(space, args)?, space.unix_ms());
-    let group = group_of_subcommand(&stream, args)?;
+    let group = consumer_group_from_args(&stream, args)?;
     let elapsed = |time_ms| unix_ms.saturating_sub(time_ms).cast_signed();
     reply.array(group.consumer_count(&stream));
     for (name, consumer) in group.consumers(&stream) {
         reply.map(4);
-        field_name("name", reply).checked_bulk(name)?;
-        write_number(group.owned_count(&stream, consumer.id), field_name("pending", reply));
+        field_name("name", reply).bulk_within_size_limit(name)?;
+        write_number(group.pending_count_of(&stream, consumer.id), field_name("pending", reply));
         field_name("idle", reply).integer(elapsed(consumer.seen_ms));
         field_name("inactive", reply).integer(consumer.active_ms.map_or(-1, elapsed));
     }
@@ -38,7 +38,7 @@ pub(super) fn xinfo_groups(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     reply.array(stream.group_count());
     for (name, group) in stream.groups() {
         reply.map(6);
-        field_name("name", reply).checked_bulk(name)?;
+        field_name("name", reply).bulk_within_size_limit(name)?;
         field_name("consumers", reply).count(group.consumer_count(&stream));
         write_number(group.pending_count(&stream), field_name("pending", reply));
         write_group_progress(&counters, &group, reply);
@@ -66,8 +66,8 @@ pub(super) fn xinfo_stream(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut
     write_number(counters.length, field_name("length", reply));
     field_name("radix-tree-keys", reply).count(blocks);
     field_name("radix-tree-nodes", reply).count(blocks + 1);
-    write_id(counters.header.last_id, field_name("last-generated-id", reply));
-    write_id(counters.header.max_deleted_id, field_name("max-deleted-entry-id", reply));
+    write_id(counters.stream_header.last_id, field_name("last-generated-id", reply));
+    write_id(counters.stream_header.max_deleted_id, field_name("max-deleted-entry-id", reply));
     write_number(counters.entries_added(), field_name("entries-added", reply));
     write_id(counters.first_id, field_name("recorded-first-entry-id", reply));
     if let Some(entries_max) = count {
@@ -104,10 +104,10 @@ impl FullInfoWriter<'_> {
 
     fn write_group(&self, name: &[u8], group: &StreamGroup, reply: &mut Reply) -> Outcome {
         let stream = self.stream;
-        // Redis 8.8 added `nacked-count` together with `XNACK`, so it is shown only for groups with released entries.
-        let released = group.owned_count(stream, ConsumerId::UNOWNED);
+        // Redis has `nacked-count` only since 8.8, so show it only if `XNACK` has released entries of this group.
+        let released = group.pending_count_of(stream, ConsumerId::UNOWNED);
         reply.map(7 + usize::from(released > 0));
-        field_name("name", reply).checked_bulk(name)?;
+        field_name("name", reply).bulk_within_size_limit(name)?;
         write_group_progress(&self.lag_counters, group, reply);
         write_number(group.pending_count(stream), field_name("pel-count", reply));
         if released > 0 {
@@ -118,10 +118,10 @@ impl FullInfoWriter<'_> {
         for (id, delivery) in pending() {
             reply.array(4);
             write_id(id, reply);
-            reply.checked_bulk(group.consumer_name(stream, delivery.owner))?;
+            reply.bulk_within_size_limit(group.consumer_name(stream, delivery.owner))?;
             write_number(delivery.time_ms, reply);
             write_number(delivery.count, reply);
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
         }
         field_name("consumers", reply).array(group.consumer_count(stream));
         group.consumers(stream).try_for_each(|consumer| self.write_consumer(group, consumer, reply))
@@ -135,10 +135,10 @@ impl FullInfoWriter<'_> {
     ) -> Outcome {
         let stream = self.stream;
         reply.map(5);
-        field_name("name", reply).checked_bulk(name)?;
+        field_name("name", reply).bulk_within_size_limit(name)?;
         write_number(consumer.seen_ms, field_name("seen-time", reply));
         field_name("active-time", reply).integer(consumer.active_ms.map_or(-1, u64::cast_signed));
-        write_number(group.owned_count(stream, consumer.id), field_name("pel-count", reply));
+        write_number(group.pending_count_of(stream, consumer.id), field_name("pel-count", reply));
         let owned =
             || group.pending_ids(stream, consumer.id, StreamId::ZERO).take(self.entries_max);
         field_name("pending", reply).array(owned().count());
@@ -149,7 +149,7 @@ impl FullInfoWriter<'_> {
             write_id(id, reply);
             write_number(time_ms, reply);
             write_number(count, reply);
-            reply.check_size().and_then(|()| work::check_limits(0))
+            reply.check_size().and_then(|()| work::check_work_limits(0))
         })
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use sunstar_base::signal::no_consumer_group;
 use sunstar_store::collection::{Collection, StreamGroup};
 
-use crate::calls::failure::{Failure, owned_error, static_error, static_limit};
+use crate::calls::failure::{Failure, owned_error, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome};
 
 pub(super) const NO_KEY_ERROR: Failure = static_error("ERR no such key");
@@ -32,7 +32,10 @@ pub(super) fn consumer_group(stream: &Collection<'_>, args: Args<'_>) -> Outcome
 }
 
 /// Looks up the consumer group named by the arguments `CONTAINER SUBCOMMAND key group …`.
-pub(super) fn group_of_subcommand(stream: &Collection<'_>, args: Args<'_>) -> Outcome<StreamGroup> {
+pub(super) fn consumer_group_from_args(
+    stream: &Collection<'_>,
+    args: Args<'_>,
+) -> Outcome<StreamGroup> {
     stream.group(args[3]).ok_or_else(|| {
         let [key, group] = [args[2], args[3]].map(truncate_for_error);
         owned_error(no_consumer_group(format_args!(
@@ -51,7 +54,7 @@ pub(super) fn no_group_error(names: [&[u8]; 2], context: &str) -> Failure {
 /// Refuses the name for a new group or consumer if it is too long.
 pub(super) const fn check_name_length(name: &[u8]) -> Outcome {
     if name.len() > StreamGroup::NAME_MAX {
-        return Err(static_limit("ERR the name of a consumer or its group exceeds 64 KiB"));
+        return Err(static_limit_error("ERR the name of a consumer or its group exceeds 64 KiB"));
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ pub(super) struct AddTrimOptions {
     pub(super) threshold: Option<TrimThreshold>,
     pub(super) is_approximate: bool,
     pub(super) limit: Option<usize>,
-    pub(super) policy: Option<DeletePolicy>,
+    pub(super) delete_policy: Option<DeletePolicy>,
     pub(super) no_mkstream: bool,
     pub(super) id: Option<NewId>,
 }
@@ -35,7 +35,7 @@ pub(super) enum DeletePolicy {
     /// `DELREF`: the entry counts as acknowledged in all consumer groups.
     DeleteReferences,
     /// `ACKED`: the entry is kept unless all consumer groups have read and acknowledged it.
-    Acknowledged,
+    OnlyIfAcknowledged,
 }
 
 impl DeletePolicy {
@@ -43,7 +43,7 @@ impl DeletePolicy {
         let all = [
             ("KEEPREF", Self::KeepReferences),
             ("DELREF", Self::DeleteReferences),
-            ("ACKED", Self::Acknowledged),
+            ("ACKED", Self::OnlyIfAcknowledged),
         ];
         all.into_iter().find(|it| is_arg(word, it.0)).map(|it| it.1)
     }
@@ -58,14 +58,14 @@ impl AddTrimOptions {
             && let Some(word) = rest.split_off_first()
         {
             if (is_arg(word, "MAXLEN") || is_arg(word, "MINID")) && !rest.is_empty() {
-                options.read_threshold(word, &mut rest)?;
+                options.parse_threshold(word, &mut rest)?;
             } else if let Some(limit) = take_value(word, "LIMIT", &mut rest) {
                 options.limit = Some(parse_u64(limit, "ERR The LIMIT argument must be >= 0.")?);
-            } else if options.policy.is_none()
+            } else if options.delete_policy.is_none()
                 && rules.trims_like_redis()
                 && let Some(policy) = DeletePolicy::parse(word)
             {
-                options.policy = Some(policy);
+                options.delete_policy = Some(policy);
             } else if !adds {
                 return Err(SYNTAX);
             } else if is_arg(word, "NOMKSTREAM") {
@@ -84,7 +84,7 @@ impl AddTrimOptions {
         }))
     }
 
-    fn read_threshold(&mut self, word: &[u8], rest: &mut &[&[u8]]) -> Outcome {
+    fn parse_threshold(&mut self, word: &[u8], rest: &mut &[&[u8]]) -> Outcome {
         if self.threshold.is_some() {
             return Err(syntax_error(
                 "MAXLEN and MINID options at the same time are not compatible",

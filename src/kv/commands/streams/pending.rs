@@ -26,18 +26,18 @@ pub(super) fn xpending(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     let stream = space.look_up_collection(args[1], Stream)?;
     let group = lookup::consumer_group(&stream, args)?;
     let Some(filter) = filter else { return write_summary(&stream, &group, space.rules(), reply) };
-    let (unix_ms, mut rows, mut count) = (space.unix_ms(), space.inner_reply(Vec::new()), 0);
+    let (unix_ms, mut rows, mut count) = (space.unix_ms(), space.new_nested_reply(Vec::new()), 0);
     let mut candidates =
         filter.candidates(&stream, group, unix_ms).take_while(|it| it.0 <= filter.last_id);
     while count < filter.entries_max
         && let Some((id, delivery)) = candidates.next()
     {
-        work::check_limits(0)?;
+        work::check_work_limits(0)?;
         if is_idle(delivery, filter.min_idle_ms, unix_ms) {
             let Delivery { owner, time_ms, .. } = delivery;
             rows.array(4);
             replies::write_id(id, &mut rows);
-            rows.checked_bulk(group.consumer_name(&stream, owner))?;
+            rows.bulk_within_size_limit(group.consumer_name(&stream, owner))?;
             let idle_ms = unix_ms.saturating_sub(time_ms).cast_signed();
             rows.integer(if owner == ConsumerId::UNOWNED { -1 } else { idle_ms });
             replies::write_number(delivery.count, &mut rows);
@@ -73,14 +73,14 @@ fn write_summary(
         work::sort_by(&mut owners, Ord::cmp);
     } else {
         let all =
-            group.consumers(stream).map(|(name, it)| (name, group.owned_count(stream, it.id)));
+            group.consumers(stream).map(|(name, it)| (name, group.pending_count_of(stream, it.id)));
         owners.extend(all.filter(|it| it.1 > 0));
     }
     reply.array(owners.len());
     owners.into_iter().try_for_each(|(name, count)| {
         reply.array(2);
         reply.bulk(name);
-        reply.checked_bulk(Decimal::new(count.cast_signed()).as_slice())
+        reply.bulk_within_size_limit(Decimal::new(count.cast_signed()).as_slice())
     })
 }
 

@@ -28,7 +28,7 @@ impl<'a> ReadQuery<'a> {
     pub(super) fn parse(space: &Keyspace<'_>, args: Args<'a>) -> Outcome<Self> {
         let (mut query, mut rest) = (Self { limit: usize::MAX, ..Self::default() }, &args.all[1..]);
         while !matches!(rest, [word, _, ..] if is_arg(word, "STREAMS")) {
-            query.read_option(space, args.id(), &mut rest)?;
+            query.parse_option(space, args.id(), &mut rest)?;
         }
         (query.keys, query.ids) = rest[1..].split_at((rest.len() - 1) / 2);
         if query.keys.len() != query.ids.len() {
@@ -44,13 +44,12 @@ impl<'a> ReadQuery<'a> {
     /// Returns the reply size at which reading one stream stops, given `total_bytes` bytes for all streams.
     pub(super) fn bytes_max(&self, total_bytes: usize) -> usize {
         if self.limit < usize::MAX {
-            usize::MAX
-        } else {
-            (total_bytes.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
+            return usize::MAX;
         }
+        (total_bytes.min(DEFAULT_REPLY_BYTES) / self.keys.len()).max(1)
     }
 
-    fn read_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
+    fn parse_option(&mut self, space: &Keyspace<'_>, id: Id, rest: &mut &[&'a [u8]]) -> Outcome {
         let check_grouped = |option: &str| match id {
             Id::XREAD => Err(owned_error(format!(
                 "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."

@@ -13,7 +13,8 @@ use crate::calls::failure::{Failure, SYNTAX, static_error};
 use crate::calls::wait::{WaitAttempt, WaitCondition};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
-/// The size at which `XREAD` stops if its reply must fit a frame. One more entry of 1 MiB (1.5 in RESP) still fits.
+/// The reply size at which `XREAD` stops adding entries if the reply must fit one frame. It leaves space for the last
+/// entry added, which may have 1 MiB (1.5 MiB as RESP).
 const SINGLE_FRAME_REPLY_BYTES: usize = 448 << 10;
 
 pub(super) fn xlen(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -49,13 +50,14 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     let query = ReadQuery::parse(space, args)?;
     let is_short =
         !space.rules().reads_streams_like_redis() || reply.remaining_bytes() <= CALL_REPLY_MAX;
-    let (mut stream_positions, mut found, mut streams) =
-        (Vec::new(), space.inner_reply(Vec::new()), 0);
+    let (mut xread_after_ids, mut found, mut streams) =
+        (Vec::new(), space.new_nested_reply(Vec::new()), 0);
     for (at, key) in query.keys.iter().enumerate() {
         let (stream, position) = stream_and_position(space, &query, at)?;
-        stream_positions.push(position);
-        let (mut entries, mut count) = (space.inner_reply(Vec::new()), 0);
-        let mut newer = stream.entries_in(stream.ranks_after_id(position), false).take(query.limit);
+        xread_after_ids.push(position);
+        let (mut entries, mut count) = (space.new_nested_reply(Vec::new()), 0);
+        let mut newer =
+            stream.entries_in(stream.entry_ranks_after_id(position), false).take(query.limit);
         let bytes_max = if is_short {
             SINGLE_FRAME_REPLY_BYTES.saturating_sub(found.len())
         } else {
@@ -80,7 +82,7 @@ pub(super) fn xread(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
     match (streams, query.deadline, space.wait_attempt) {
         (0, Some(deadline), WaitAttempt::First | WaitAttempt::Retry) => {
             let wait = WaitCondition::new(space.scope.database, Stream, query.keys, deadline);
-            return Err(Failure::WouldBlock(Box::new(WaitCondition { stream_positions, ..wait })));
+            return Err(Failure::WouldBlock(Box::new(WaitCondition { xread_after_ids, ..wait })));
         }
         (0, ..) => reply.null_array(),
         _ => reply.nested_map(streams),
@@ -95,14 +97,14 @@ fn stream_and_position<'s>(
     query: &ReadQuery<'_>,
     at: usize,
 ) -> Outcome<(Collection<'s>, StreamId)> {
-    if let Some(&position) = space.stream_positions.get(at) {
+    if let Some(&position) = space.xread_after_ids.get(at) {
         // Treat a key of the wrong type as empty, so that an already blocked client keeps waiting.
         let stream = space.collection(query.keys[at], Stream);
         return Ok((stream.unwrap_or(Collection::new(Stream)), position));
     }
     let stream = space.look_up_collection(query.keys[at], Stream)?;
     let position = match query.ids[at] {
-        b"$" => Ok(stream.header().last_id),
+        b"$" => Ok(stream.stream_header().last_id),
         b"+" if space.rules().reads_streams_like_redis() => {
             let newest = stream.ids_in(stream.entry_ranks(), true).next();
             Ok(newest.map_or(StreamId::ZERO, |it| StreamId(it.0 - 1)))

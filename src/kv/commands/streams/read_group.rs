@@ -1,7 +1,7 @@
 //! The `XREADGROUP` command.
 //!
-//! The entries of all streams are selected and written before any is marked as delivered. A blocked command runs inside
-//! another client's call, which is not rolled back if this reply turns out too long.
+//! The whole reply is built before any entry is marked as delivered, so a reply that is too long changes nothing.
+//! Rollback is no option, because a blocked read runs as part of the other client's command that wakes it.
 
 use std::collections::BTreeSet;
 
@@ -50,12 +50,12 @@ pub(super) fn xreadgroup(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut R
     let sources = reader.query.keys.iter().zip(reader.query.ids);
     let shares = sources.map(|(key, id)| reader.begin_delivery(space, key, id));
     let mut shares = shares.collect::<Result<Vec<_>, _>>()?;
-    let (mut found, mut streams) = (space.inner_reply(Vec::new()), 0);
+    let (mut found, mut streams) = (space.new_nested_reply(Vec::new()), 0);
     let (mut unmarked, mut keys) = (0, BTreeSet::new());
     for at in 0..shares.len() {
         if shares.len() > 1 && !keys.insert(shares[at].key) {
             if space.rules().bounds_repeated_arguments() {
-                work::check_limits(0)?;
+                work::check_work_limits(0)?;
             }
             // If a stream is listed twice, the second read must see the effects of the first.
             shares[unmarked..at].iter().try_for_each(|it| reader.record_delivery(space, it))?;
@@ -151,7 +151,7 @@ impl<'a> GroupReader<'a> {
             })?;
         }
         let stream = space.collection(share.key, Stream)?;
-        share.entries = space.inner_reply(Vec::new());
+        share.entries = space.new_nested_reply(Vec::new());
         if let Some(after) = share.after_id {
             self.select_history(&stream, after, share)?;
         } else {
@@ -194,7 +194,7 @@ impl<'a> GroupReader<'a> {
         while self.has_reply_capacity(share)
             && let Some((id, time_ms)) = oldest.next()
         {
-            work::check_limits(0)?;
+            work::check_work_limits(0)?;
             let idle_ms = self.unix_ms.saturating_sub(time_ms);
             if idle_ms < idle_min {
                 share.claimable_in_ms = Some(idle_min - idle_ms);
@@ -210,7 +210,7 @@ impl<'a> GroupReader<'a> {
     }
 
     fn select_new(&self, stream: &Collection<'_>, share: &mut StreamRead<'_>) -> Outcome {
-        let mut newer = stream.entries_in(stream.ranks_after_id(share.group.last_id), false);
+        let mut newer = stream.entries_in(stream.entry_ranks_after_id(share.group.last_id), false);
         while self.has_reply_capacity(share)
             && let Some(entry) = newer.next()
         {
@@ -220,8 +220,8 @@ impl<'a> GroupReader<'a> {
         Ok(())
     }
 
-    /// Returns whether another entry fits the reply. Free memory matters only through `reply_budget`, because a
-    /// cross-group transaction runs the command twice and needs the same result.
+    /// Returns whether another entry fits in the reply. It checks the fixed `reply_budget`, not the memory free now,
+    /// because a cross-group transaction runs the command twice and must get the same entries.
     fn has_reply_capacity(&self, share: &StreamRead<'_>) -> bool {
         share.entry_count < self.query.limit
             && share.entries.len() < self.query.bytes_max(self.reply_budget)
@@ -229,9 +229,9 @@ impl<'a> GroupReader<'a> {
 
     fn record_delivery(&self, space: &mut Keyspace<'_>, share: &StreamRead<'_>) -> Outcome {
         let names = [share.key, self.group, self.consumer];
-        GroupConsumer::update(space, names, share.group, |member, stream| {
-            let delivery = member.first_delivery();
-            member.group.update(stream, &share.redelivered_ids, &mut |_, _, old| {
+        GroupConsumer::with_consumer(space, names, share.group, |member, stream| {
+            let delivery = member.first_delivery_record();
+            member.group.update_pending(stream, &share.redelivered_ids, &mut |_, _, old| {
                 old.map_or(PendingUpdate::Keep, |old| redelivery_update(old, delivery))
             });
             if !share.new.is_empty() {
@@ -239,10 +239,14 @@ impl<'a> GroupReader<'a> {
                     stream.mark_entries_skipped(member.group.last_id);
                 }
                 let counters = stream.lag_counters();
-                share.new.iter().for_each(|&id| counters.advance_group(&mut member.group, id));
+                for &id in &share.new {
+                    counters.advance_consumer_group(&mut member.group, id);
+                }
             }
             let pending = if self.query.no_ack { &[][..] } else { &share.new };
-            member.group.update(stream, pending, &mut |_, _, _| PendingUpdate::Set(delivery));
+            member.group.update_pending(stream, pending, &mut |_, _, _| {
+                PendingUpdate::SetDelivery(delivery)
+            });
             if share.after_id.is_none() && share.redelivered_ids.len() + pending.len() > 0 {
                 member.mark_active();
             }

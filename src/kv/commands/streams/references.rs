@@ -12,8 +12,8 @@ use crate::calls::{Outcome, work};
 
 /// The consumer groups that a removal policy has to consult or update.
 pub(super) struct GroupReferences {
-    /// Under `ACKED`: the groups whose unread or unacknowledged entries must not be removed.
-    protecting_groups: Vec<StreamGroup>,
+    /// The consumer groups that must have read and acknowledged an entry before the `ACKED` option may remove it.
+    referencing_groups: Vec<StreamGroup>,
     /// Under `DELREF`: the groups from whose pending lists removed entries are dropped.
     groups_to_clean: Vec<StreamGroup>,
 }
@@ -23,13 +23,14 @@ impl GroupReferences {
         let under = |wanted| {
             if policy == wanted { stream.groups().map(|it| it.1).collect() } else { Vec::new() }
         };
-        let protecting_groups = under(DeletePolicy::Acknowledged);
-        Self { protecting_groups, groups_to_clean: under(DeletePolicy::DeleteReferences) }
+        let referencing_groups = under(DeletePolicy::OnlyIfAcknowledged);
+        Self { referencing_groups, groups_to_clean: under(DeletePolicy::DeleteReferences) }
     }
 
     /// Returns whether a consumer group has yet to read or acknowledge the entry `id`.
-    pub(super) fn is_protected(&self, stream: &Collection<'_>, id: StreamId) -> bool {
-        self.protecting_groups.iter().any(|it| id > it.last_id || it.delivery(stream, id).is_some())
+    pub(super) fn is_entry_referenced(&self, stream: &Collection<'_>, id: StreamId) -> bool {
+        let groups = &self.referencing_groups;
+        groups.iter().any(|it| id > it.last_id || it.delivery(stream, id).is_some())
     }
 
     /// Returns the first `count` entries below rank `end` that no consumer group still needs. The caller removes them.
@@ -41,16 +42,17 @@ impl GroupReferences {
         rules: Rules,
     ) -> Outcome<Vec<StreamId>> {
         let read =
-            self.protecting_groups.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);
+            self.referencing_groups.iter().map(|it| it.last_id).min().unwrap_or(StreamId::MAX);
         let (start, unread) = (stream.entry_ranks().start, stream.rank_after_id(read));
-        let LagCounters { first_id, header, .. } = stream.lag_counters();
+        let LagCounters { first_id, stream_header, .. } = stream.lag_counters();
         let mut found = Vec::new();
-        if !rules.keeps_trim_frontier() || self.protecting_groups.is_empty() {
-            self.collect_unprotected(stream, start..end.min(unread), first_id, count, &mut found)?;
+        if !rules.keeps_trim_frontier() || self.referencing_groups.is_empty() {
+            let ranks = start..end.min(unread);
+            self.collect_unreferenced_entries(stream, ranks, first_id, count, &mut found)?;
             return Ok(found);
         }
-        // Group records are stored after the entries, so updating them does not shift the entries' ranks.
-        self.protecting_groups.iter().for_each(|group| group.flush_acks(stream));
+        // Flushing leaves the positions `start..end` valid: consumer group records are stored after all stream entries.
+        self.referencing_groups.iter().for_each(|group| group.flush_acks(stream));
         let id_at = |stream: &Collection<'_>, rank| {
             stream.ids_in(rank..stream.end_of_entries(), false).next()
         };
@@ -59,26 +61,29 @@ impl GroupReferences {
             if found.len() == count {
                 break;
             }
-            work::check_limits(found.len())?;
+            work::check_work_limits(found.len())?;
             looked_at.push(id);
-            found.extend((stream.has_entry(id) && !self.is_protected(stream, id)).then_some(id));
+            if stream.has_entry(id) && !self.is_entry_referenced(stream, id) {
+                found.push(id);
+            }
         }
         let first_id = first_id.max(stream.trim_frontier());
         let ranks = stream.rank_at_or_after(first_id)..end.min(unread);
-        let reached = self.collect_unprotected(stream, ranks, first_id, count, &mut found)?;
-        // Unread and future entries are protected from removal too, unless every consumer group is past the stream's
-        // last ID.
+        let reached =
+            self.collect_unreferenced_entries(stream, ranks, first_id, count, &mut found)?;
+        // The next trim may skip all IDs below `frontier`. Entries that a consumer group has yet to read cannot be
+        // trimmed, and that includes future ones unless every group is past the stream's last ID.
         let frontier = match id_at(stream, reached).filter(|_| reached < unread) {
-            None if read <= header.last_id => StreamId::MAX,
-            id => id.unwrap_or(header.last_id),
+            None if read <= stream_header.last_id => StreamId::MAX,
+            id => id.unwrap_or(stream_header.last_id),
         };
         stream.mark_untrimmable(&looked_at, frontier);
         Ok(found)
     }
 
-    /// Adds the entries in `ranks` that no consumer group needs to `found` until it has `count`, and returns the rank
-    /// reached. Makes a single pass over each group's pending IDs from `first` on.
-    fn collect_unprotected(
+    /// Adds to `found`, until it has `count` IDs, the entries at positions `ranks` that no consumer group still needs.
+    /// Returns the position where it stopped. Reads each group's pending IDs only once, from `first` on.
+    fn collect_unreferenced_entries(
         &self,
         stream: &Collection<'_>,
         ranks: Range<usize>,
@@ -88,13 +93,13 @@ impl GroupReferences {
     ) -> Outcome<usize> {
         let pending_of =
             |group: &StreamGroup| group.pending_from_id(stream, first).map(|it| it.0).peekable();
-        let mut pending: Vec<_> = self.protecting_groups.iter().map(pending_of).collect();
+        let mut pending: Vec<_> = self.referencing_groups.iter().map(pending_of).collect();
         let (mut reached, mut ids) = (ranks.start, stream.ids_in(ranks, false));
         while found.len() < count
             && let Some(id) = ids.next()
         {
             meter::charge(pending.len() as u64);
-            work::check_limits(found.len())?;
+            work::check_work_limits(found.len())?;
             let is_pending = pending.iter_mut().any(|pending| {
                 while pending.next_if(|&it| it < id).is_some() {}
                 pending.peek() == Some(&id)
@@ -109,7 +114,7 @@ impl GroupReferences {
     pub(super) fn remove_pending(&self, stream: &mut Collection<'_>, ids: &[StreamId]) -> Outcome {
         self.groups_to_clean.iter().try_for_each(|group| {
             group.acknowledge(stream, ids);
-            work::check_limits(0)
+            work::check_work_limits(0)
         })
     }
 }

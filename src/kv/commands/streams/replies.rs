@@ -34,8 +34,8 @@ pub(super) fn write_fields(fields: Option<EntryFields<'_>>, reply: &mut Reply) -
     let start = reply.len();
     reply.array(2 * fields.count());
     fields.pairs().try_for_each(|[name, value]| {
-        reply.checked_bulk(name)?;
-        reply.checked_bulk(value)
+        reply.bulk_within_size_limit(name)?;
+        reply.bulk_within_size_limit(value)
     })?;
     if fields.is_packed() {
         let plain = size_of::<StreamId>() + reply.len() - start;

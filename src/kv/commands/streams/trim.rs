@@ -16,9 +16,9 @@ use super::references::GroupReferences;
 use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 
 /// Redis' defaults of `stream-node-max-entries` and `stream-node-max-bytes`, and of `LIMIT`.
-const BLOCK_ENTRIES: usize = 100;
-const BLOCK_BYTES: usize = 4_096;
-const DEFAULT_TRIM_LIMIT: usize = 100 * BLOCK_ENTRIES;
+const STREAM_NODE_ENTRIES: usize = 100;
+const STREAM_NODE_BYTES: usize = 4_096;
+const DEFAULT_TRIM_LIMIT: usize = 100 * STREAM_NODE_ENTRIES;
 
 /// The overhead in bytes of a Redis stream node, and of each entry in it, excluding field names and values.
 const LISTPACK_OVERHEAD: usize = 15;
@@ -57,16 +57,16 @@ pub(super) fn trim_stream(
     if excess == 0 {
         return Ok(0);
     }
-    let (header, policy) = (stream.header(), options.policy.unwrap_or_default());
+    let (header, policy) = (stream.stream_header(), options.delete_policy.unwrap_or_default());
     let in_blocks = |count| round_down(stream, &all, header.removed_count, count);
     let mut count = match policy {
         _ if !options.is_approximate => excess,
         DeletePolicy::KeepReferences => in_blocks(excess.min(limit)),
-        // Under `DELREF` and `ACKED`, Redis removes single entries, and rounds only `LIMIT` to whole nodes.
-        _ => excess.min(in_blocks(limit.min(excess + BLOCK_ENTRIES))),
+        // With `DELREF` or `ACKED`, Redis trims entry by entry, so `~` rounds only `LIMIT` to whole stream nodes.
+        _ => excess.min(in_blocks(limit.min(excess + STREAM_NODE_ENTRIES))),
     };
     let references = GroupReferences::for_policy(stream, policy);
-    if policy == DeletePolicy::Acknowledged {
+    if policy == DeletePolicy::OnlyIfAcknowledged {
         // `MAXLEN` skips entries that a consumer group still needs, and removes newer ones until the stream is short
         // enough.
         let end =
@@ -85,7 +85,7 @@ pub(super) fn trim_stream(
     }
     if count > 0 {
         let removed_count = header.removed_count.saturating_add(count as u64);
-        stream.set_header(StreamHeader { removed_count, ..header });
+        stream.set_stream_header(StreamHeader { removed_count, ..header });
     }
     Ok(count)
 }
@@ -103,7 +103,7 @@ pub(super) fn legacy_trim_range(stream: &Collection<'_>, options: &AddTrimOption
     let all = stream.entry_ranks();
     let mut count = excess_entry_count(stream, &all, keep).min(trim_limit(options));
     if options.is_approximate && count < all.len() {
-        count -= count % BLOCK_ENTRIES;
+        count -= count % STREAM_NODE_ENTRIES;
     }
     all.start..all.start + count
 }
@@ -136,15 +136,17 @@ fn round_down(stream: &Collection<'_>, all: &Range<usize>, removed: u64, count: 
     if count >= all.len() {
         return all.len();
     }
-    // The block size is taken from the last entry to remove, so earlier small entries never keep a large one alive.
+    // Estimate the entries per Redis stream node from the last entry to remove. An estimate from earlier, smaller
+    // entries could round down so far that a large entry is not trimmed.
     let length = entries_per_node(stream.entry_at(all.start + count - 1).fields) as u64;
     let beyond = removed.wrapping_add(count as u64) % length;
     count.saturating_sub(usize::try_from(beyond).expect("less than a block"))
 }
 
-/// Returns how many entries like `fields` fit a Redis node, which stores names once and ends when an entry might not fit.
+/// Returns how many entries like `fields` Redis would put in one listpack of a stream. Redis stores the field names
+/// once per listpack, and starts a new one when the next entry might not fit.
 fn entries_per_node(fields: EntryFields<'_>) -> usize {
-    if fields.stored_size() >= 2 * BLOCK_BYTES {
+    if fields.stored_size() >= 2 * STREAM_NODE_BYTES {
         return 1;
     }
     let packed =
@@ -154,5 +156,5 @@ fn entries_per_node(fields: EntryFields<'_>) -> usize {
         fixed += packed(name) + name.len() + value.len();
         each += packed(value);
     }
-    BLOCK_BYTES.saturating_sub(fixed).div_ceil(each).clamp(1, BLOCK_ENTRIES)
+    STREAM_NODE_BYTES.saturating_sub(fixed).div_ceil(each).clamp(1, STREAM_NODE_ENTRIES)
 }

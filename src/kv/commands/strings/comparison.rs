@@ -13,7 +13,7 @@ use crate::calls::{Args, Keyspace, Outcome, Reply, work};
 const DIGEST_DIGITS: usize = 16;
 
 /// The number of bytes hashed per metered instruction.
-const BYTES_PER_INSTRUCTION: u64 = 32;
+const HASHED_BYTES_PER_INSTRUCTION: u64 = 32;
 
 /// A value condition: `IFEQ`, `IFNE`, `IFDEQ` or `IFDNE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub(super) fn delex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply)
         ([], _) => true,
         ([_, _], None) => false,
         ([name, operand], Some(entry)) => {
-            let value = entry.text().ok_or(static_error(
+            let value = entry.as_string().ok_or(static_error(
                 "ERR Key should be of string type if conditions are specified",
             ))?;
             Comparison::parse(&name.to_ascii_uppercase())
@@ -84,8 +84,8 @@ pub(super) fn delifeq(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
 fn digest_of(value: StrRef<'_>) -> Outcome<String> {
     let mut hasher = XxHash3_64::new();
     for block in value.blocks(0..value.len()) {
-        meter::charge(block.len() as u64 / BYTES_PER_INSTRUCTION);
-        work::check_limits(0)?;
+        meter::charge(block.len() as u64 / HASHED_BYTES_PER_INSTRUCTION);
+        work::check_work_limits(0)?;
         hasher.write(block);
     }
     Ok(format!("{:0DIGEST_DIGITS$x}", hasher.finish()))

@@ -45,7 +45,7 @@ pub(super) fn increx(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let sum = current.saturating_add(increment).clamp(1 - INFINITY, INFINITY - 1);
     let is_applied = options.saturates || bounds.contains(&sum);
     let result = if is_applied { sum.clamp(*bounds.start(), *bounds.end()) } else { current };
-    let texts = [kind.text(result)?, kind.text(result.saturating_sub(current))?];
+    let texts = [kind.format_number(result)?, kind.format_number(result.saturating_sub(current))?];
     if is_applied {
         store_string(space, key, texts[0].as_bytes(), expiry, !options.removes_ttl);
     }
@@ -80,9 +80,8 @@ impl<'a> Options<'a> {
                     options.expiry_option.replace((form, operand()?)).is_some()
                 }
             };
-            if is_repeated
-                || options.removes_ttl && (options.expiry_option.is_some() || options.keeps_expiry)
-            {
+            let has_ttl_option = options.expiry_option.is_some() || options.keeps_expiry;
+            if is_repeated || options.removes_ttl && has_ttl_option {
                 return Err(SYNTAX);
             }
         }
@@ -128,7 +127,7 @@ impl NumberKind {
         number.ok_or_else(|| owned_error(format!("ERR {role} is not {expected}")))
     }
 
-    fn text(self, number: i128) -> Outcome<String> {
+    fn format_number(self, number: i128) -> Outcome<String> {
         match self {
             Self::Integer if i64::try_from(number).is_ok() => Ok(number.to_string()),
             Self::Integer => Err(static_error("ERR applied increment would overflow")),

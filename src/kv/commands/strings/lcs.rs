@@ -1,7 +1,7 @@
 //! The longest common subsequence of two values: `LCS`.
 
 use crate::calls::arguments::parse_int;
-use crate::calls::failure::{SYNTAX, static_error, static_limit};
+use crate::calls::failure::{SYNTAX, static_error, static_limit_error};
 use crate::calls::{Args, Keyspace, Outcome, Reply};
 
 /// The limit on byte pairs that `LCS` compares. Reaching it takes about 10 ms and 16 MiB.
@@ -54,7 +54,7 @@ pub(super) fn lcs(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -
     let value = |key| space.look_up_value(key).map(Option::unwrap_or_default);
     let (first, second) = (value(args[1])?, value(args[2])?);
     if (first.len() + 1) * (second.len() + 1) > TABLE_CELLS_MAX {
-        return Err(static_limit(
+        return Err(static_limit_error(
             "ERR Insufficient memory, failed allocating transient memory for LCS",
         ));
     }

@@ -16,7 +16,7 @@ use sunstar_store::string::StrRef;
 use self::options::{Options, SetCondition};
 use self::store::store_string;
 use super::keys::expiry::{ExpiryFormat, parse_expiry};
-use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit};
+use crate::calls::failure::{NOT_AN_INTEGER, static_error, static_limit_error};
 use crate::calls::{Args, Handler, Keyspace, Outcome, Reply, number};
 
 pub(super) const fn handler(id: StringCommand) -> Handler {
@@ -111,7 +111,7 @@ fn getdel(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcom
 
 fn getex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let options = Options::parse(space, args, 2)?;
-    if space.uses_redis_reply_fixes() && space.value(args[1])?.is_none() {
+    if space.has_redis_compatible_replies() && space.value(args[1])?.is_none() {
         // An absent key gives null, even if the expiry is invalid.
         reply.string_or_null(space.look_up_value(args[1])?);
         return Ok(());
@@ -133,7 +133,7 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
     let bytes = args[1..].iter().map(|key| space.string_len(key).unwrap_or(0) + 16);
     let is_long = space.chunk_owner.is_some();
     if !is_long && bytes.sum::<usize>() > CALL_REPLY_MAX {
-        return Err(static_limit("ERR the values together exceed what one reply may hold"));
+        return Err(static_limit_error("ERR the values together exceed what one reply may hold"));
     }
     reply.array(args.len() - 1);
     for (at, key) in args[1..].iter().enumerate() {
@@ -150,7 +150,7 @@ fn mget(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome 
 
 fn append(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let length = space.string_len(args[1])? + args[2].len();
-    space.check_extended_length(length)?;
+    space.check_new_string_length(length)?;
     space.append(args[1], args[2]);
     reply.count(length);
     Ok(())
@@ -190,7 +190,7 @@ fn setrange(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
     let offset = usize::try_from(offset).map_err(|_| static_error("ERR offset is out of range"))?;
     space.value(args[1])?;
     if !args[3].is_empty() {
-        space.check_extended_length(offset.saturating_add(args[3].len()))?;
+        space.check_new_string_length(offset.saturating_add(args[3].len()))?;
         space.write_at(args[1], offset, args[3]);
     }
     reply.count(space.string_len(args[1])?);

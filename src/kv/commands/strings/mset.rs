@@ -31,7 +31,7 @@ pub(super) fn mset(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         if at.is_multiple_of(PREFETCH_BATCH) {
             space.prefetch(all.pairs[at..].iter().map(|&[key, _]| key));
         }
-        // A migrated slot has its own clock offset, so the expiry is converted for each key.
+        // Convert the expiry to the clock of each key's slot, because a slot that has migrated has its own clock offset.
         let expiry = all.expiry.map(|it| {
             it.saturating_add_signed(space.set_slot(key).now() - first_now).min(EXPIRY_MS_MAX)
         });

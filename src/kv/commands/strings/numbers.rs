@@ -30,7 +30,9 @@ pub(super) fn increment_decimal(
 ) -> Outcome {
     // `None` stands for an infinite number.
     let read = |text: &[u8]| match Decimal::parse(text) {
-        None if !(space.uses_redis_reply_fixes() && number::is_infinite(text)) => Err(NOT_A_FLOAT),
+        None if !(space.has_redis_compatible_replies() && number::is_infinite(text)) => {
+            Err(NOT_A_FLOAT)
+        }
         number => Ok(number),
     };
     let current = space.value(args[1])?.map_or(Some(&b"0"[..]), StrRef::as_short);

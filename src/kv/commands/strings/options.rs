@@ -4,7 +4,7 @@ use sunstar_commands::Id;
 
 use super::comparison::Comparison;
 use crate::calls::failure::SYNTAX;
-use crate::calls::inline_args::Keyword;
+use crate::calls::inline_args::UppercaseArg;
 use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keys::expiry::{ExpiryFormat, parse_expiry};
 
@@ -33,14 +33,15 @@ impl<'a> Options<'a> {
         let (mut options, mut words) = (Self::default(), args.all[first..].iter().copied());
         let (is_set, stores) = (args.id() == Id::SET, args.id() != Id::GETEX);
         while let Some(word) = words.next() {
-            match &*Keyword::new(word) {
+            match &*UppercaseArg::new(word) {
                 b"NX" if stores => options.set_condition(SetCondition::Absent)?,
                 b"XX" if stores => options.set_condition(SetCondition::Present)?,
                 b"GET" if is_set => options.returns_old_value = true,
                 b"KEEPTTL" if stores && options.expiry.is_none() => options.keep_ttl = true,
                 b"PERSIST" if !stores && options.expiry.is_none() => options.persist = true,
                 name if let Some(form) = ExpiryFormat::from_option(name) => {
-                    let clashes = |(earlier, _)| earlier != form || !space.uses_redis_reply_fixes();
+                    let clashes =
+                        |(earlier, _)| earlier != form || !space.has_redis_compatible_replies();
                     if options.keep_ttl || options.persist || options.expiry.is_some_and(clashes) {
                         return Err(SYNTAX);
                     }

@@ -63,7 +63,7 @@ fn increx_respects_its_bounds() {
     );
 }
 
-/// The last polygon goes the long way around the Earth, away from its own centre.
+/// The last polygon spans longitudes -179 to 179 by way of 0, although its computed centre lies at 180.
 #[test]
 fn a_polygon_may_be_concave_or_wide() {
     TestHost::new().assert_replies(
@@ -77,36 +77,40 @@ fn a_polygon_may_be_concave_or_wide() {
 
 #[test]
 fn entries_of_version_4_keep_their_replies() {
-    const SYNTAX: &str = "-ERR syntax error";
+    const SYNTAX_ERROR: &str = "-ERR syntax error";
     let [mut old, mut new] =
         [ClusterVersion::FOURTH, ClusterVersion::FIFTH].map(TestHost::at_version);
     for (command, before, now) in [
         // The low bits of the three values are 0011, 0101 and 1001.
         ("MSET {t}a 3 {t}b e {t}c y", "+OK", "+OK"),
-        ("BITOP DIFF {t}d {t}a {t}b {t}c", SYNTAX, ":1"),
+        ("BITOP DIFF {t}d {t}a {t}b {t}c", SYNTAX_ERROR, ":1"),
         ("GET {t}d", "_", "$1 \x02"),
-        ("BITOP DIFF1 {t}d {t}a {t}b {t}c", SYNTAX, ":1"),
+        ("BITOP DIFF1 {t}d {t}a {t}b {t}c", SYNTAX_ERROR, ":1"),
         ("GET {t}d", "_", "$1 L"),
-        ("BITOP ANDOR {t}d {t}a {t}b {t}c", SYNTAX, ":1"),
+        ("BITOP ANDOR {t}d {t}a {t}b {t}c", SYNTAX_ERROR, ":1"),
         ("GET {t}d", "_", "$1 1"),
-        ("BITOP ONE {t}d {t}a {t}b {t}c", SYNTAX, ":1"),
+        ("BITOP ONE {t}d {t}a {t}b {t}c", SYNTAX_ERROR, ":1"),
         ("GET {t}d", "_", "$1 \x0e"),
-        ("BITCOUNT {t}none 0", ":0", SYNTAX),
-        ("BITPOS {t}none 1 0 1 x", ":-1", SYNTAX),
+        ("BITCOUNT {t}none 0", ":0", SYNTAX_ERROR),
+        ("BITPOS {t}none 1 0 1 x", ":-1", SYNTAX_ERROR),
         (
             "LREM {t}none -9223372036854775808 x",
             ":0",
             "-ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         ),
-        ("SET {t}a 4 IFEQ 3", SYNTAX, "+OK"),
+        ("SET {t}a 4 IFEQ 3", SYNTAX_ERROR, "+OK"),
         ("HSET {t}h f v", ":1", ":1"),
-        ("HSCAN {t}h 0 NOVALUES COUNT 5", SYNTAX, "*2 $1 0 *1 $1 f"),
+        ("HSCAN {t}h 0 NOVALUES COUNT 5", SYNTAX_ERROR, "*2 $1 0 *1 $1 f"),
         ("HSCAN {t}none -1", "*2 $1 0 *0", "-ERR invalid cursor"),
         ("GEOADD {t}z 2 1 m", ":1", ":1"),
-        ("GEOSEARCH {t}z BYPOLYGON 3 0 0 4 0 4 4", SYNTAX, "*1 $1 m"),
-        ("ZSCAN {t}z 0 NOSCORES", SYNTAX, "*2 $1 0 *1 $1 m"),
-        ("ZSCAN {t}z 0 NOVALUES", SYNTAX, "-ERR NOVALUES option can only be used in HSCAN"),
-        ("ZINTER 2 {t}z {t}z WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES", SYNTAX, "*+1 *2 $1 m ,5"),
+        ("GEOSEARCH {t}z BYPOLYGON 3 0 0 4 0 4 4", SYNTAX_ERROR, "*1 $1 m"),
+        ("ZSCAN {t}z 0 NOSCORES", SYNTAX_ERROR, "*2 $1 0 *1 $1 m"),
+        ("ZSCAN {t}z 0 NOVALUES", SYNTAX_ERROR, "-ERR NOVALUES option can only be used in HSCAN"),
+        (
+            "ZINTER 2 {t}z {t}z WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES",
+            SYNTAX_ERROR,
+            "*+1 *2 $1 m ,5",
+        ),
     ] {
         assert_eq!([old.send(command), new.send(command)], [before, now], "{command}");
     }

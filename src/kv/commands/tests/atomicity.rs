@@ -1,7 +1,7 @@
 //! Tests that a call which exceeds a limit changes nothing, and that suspending a call does not affect its result.
 
 use super::*;
-use crate::{Limits, Progress, SizeLimit};
+use crate::{Limits, SizeLimit, TimeSliceResult};
 
 /// Limits that are small enough to reach quickly in an unoptimised build.
 pub(super) const SMALL_LIMITS: Limits = Limits { work_max: 2_000_000, ..Limits::STANDARD };
@@ -88,13 +88,13 @@ impl TestHost {
             tables.entries().map(|it| (it.name(), it.recomputed_content_hash())).collect();
         let databases = [0, 1].map(|database| tables.keys_in(slot(), database));
         let totals =
-            (tables.content_hash(), tables.memory(), tables.entry_count(), tables.record_count());
+            (tables.content_hash(), tables.memory(), tables.entry_count(), tables.internal_count());
         let expiries = (tables.next_expiry(), tables.expiring_keys());
         let slot_totals = tables.slot_totals(slot());
         format!("{totals:?} {slot_totals:?} {expiries:?} {databases:?} {entries:?}")
     }
 
-    /// Applies `operations` in one log entry that lets the state grow by `more` bytes.
+    /// Applies `operations` as one log entry, with the memory limit set to the current usage plus `more` bytes.
     fn apply_with_growth_limit(
         &mut self,
         more: u64,
@@ -102,14 +102,14 @@ impl TestHost {
         operations: &[Operation<'_>],
     ) -> Vec<Answer> {
         self.machine.begin_next_entry(WallTime(self.now_ms * 1_000));
-        let lowest = Sequence(self.sequence + 1);
+        let lowest = Sequence(self.last_command_sequence + 1);
         // Discard the session's old results first, so that freeing them does not add headroom.
         self.machine.begin_batch(self.session, lowest).expect("open");
-        self.machine.set_limit(SizeLimit { bytes_max: self.machine.bytes() + more, is_hard });
+        self.machine.set_size_limit(SizeLimit { bytes_max: self.machine.bytes() + more, is_hard });
         let mut batch = self.machine.begin_batch(self.session, lowest).expect("open");
         let apply = |(&operation, position)| {
-            self.sequence += 1;
-            batch.apply_op(position, self.sequence, operation)
+            self.last_command_sequence += 1;
+            batch.apply_op(position, self.last_command_sequence, operation)
         };
         operations.iter().zip(0..).map(apply).collect()
     }
@@ -153,7 +153,7 @@ fn an_undone_transaction_leaves_no_trace() {
 }
 
 #[test]
-fn each_limit_undoes_a_transaction_a_script_and_a_command_under_once() {
+fn exceeding_a_limit_undoes_a_transaction_script_or_exactly_once_command() {
     let mut host = TestHost::with_limits(SMALL_LIMITS);
     let element = "e".repeat(700_000);
     host.call(&["RPUSH", "{t}events", &element, &element, &element]);
@@ -223,7 +223,7 @@ fn a_transaction_may_fill_the_whole_reply() {
 }
 
 #[test]
-fn replicas_stop_a_transaction_at_the_same_work() {
+fn replicas_abort_a_transaction_at_the_same_instruction_count() {
     let mut host = TestHost::with_limits(SMALL_LIMITS);
     for member in 0..400 {
         host.send(&format!("ZADD {{t}}z {member} player:{member}"));
@@ -340,7 +340,7 @@ fn time_slicing_does_not_change_results() {
         let expected = host.apply(call_op(&call));
         let (machine, session, sequence) =
             (&mut sliced.machine, sliced.session, Sequence(round + 1));
-        let (position, before) = (expected.logged_at, (machine.applied(), machine.state_hash()));
+        let (position, before) = (expected.log_position, (machine.applied(), machine.state_hash()));
         machine.begin_entry(position.index, Term(1), WallTime(host.now_ms * 1_000));
         machine.begin_time_slice();
         let mut progress = machine.apply_in_time_slices(move |machine| {
@@ -349,8 +349,8 @@ fn time_slicing_does_not_change_results() {
         });
         let answer = loop {
             match progress {
-                Progress::Done(answer) => break answer,
-                Progress::Suspended(rest) => {
+                TimeSliceResult::Done(answer) => break answer,
+                TimeSliceResult::Suspended(rest) => {
                     assert_eq!((machine.applied(), machine.state_hash()), before);
                     pauses += 1;
                     machine.begin_time_slice();

@@ -3,7 +3,7 @@
 use sunstar_base::hex_dump;
 
 use super::*;
-use crate::{PieceSummary, SlotContent, SlotPieces};
+use crate::{SlotChunkProducer, SlotChunkSummary, SlotContent};
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
@@ -13,8 +13,8 @@ fn send_with_numbers(host: &mut TestHost, command: &str, numbers: std::ops::Rang
     host.call(&words.collect::<Vec<_>>())
 }
 
-fn collect_chunks(mut round: SlotPieces) -> Vec<Vec<u8>> {
-    std::iter::from_fn(|| round.next_piece(2_000)).collect()
+fn collect_chunks(mut round: SlotChunkProducer) -> Vec<Vec<u8>> {
+    std::iter::from_fn(|| round.next_chunk(2_000)).collect()
 }
 
 fn random_write(host: &mut TestHost, rng: &mut fastrand::Rng) {
@@ -69,15 +69,17 @@ fn replicas_moves_and_backups_agree_whatever_the_shapes_of_their_trees() {
                 assert_eq!(counted, [keys as u64; 3], "seed {seed}");
             }
             assert_eq!(destination.content_hash(), later.content_hash(), "seed {seed}");
-            let expected_bytes = later.clone().with_memory_rules(destination.rules()).bytes();
+            let expected_bytes =
+                later.clone().with_memory_estimate_rules(destination.rules()).bytes();
             assert_eq!(destination.bytes(), expected_bytes, "seed {seed}");
             earlier = later;
         }
-        assert_eq!(destination.version(), ClusterVersion::SIXTH, "it has taken packed entries");
+        let upgraded_to = destination.cluster_version();
+        assert_eq!(upgraded_to, ClusterVersion::SIXTH, "it has taken packed entries");
         let (export, mut target, mut sum) =
             (backup.export_for_restore(1, None), TestHost::new(), 0_u64);
         for chunk in collect_chunks(export.all_chunks(Index::ZERO)) {
-            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().written_entries_hash);
+            sum = sum.wrapping_add(SlotChunkSummary::parse(&chunk).unwrap().written_entries_hash);
             assert!(target.load_chunk(&chunk).starts_with("*3"), "seed {seed}");
         }
         assert_eq!([target.machine.content_hash(), sum], [export.content_hash(); 2], "seed {seed}");
@@ -156,7 +158,7 @@ fn large_collection_is_freed_incrementally_by_its_last_owner() {
         host.send(command);
         assert!(!host.machine.free_dropped_keys(10), "{command}");
         drop(snapshot);
-        assert!(host.machine.unreclaimed_keys() > 0, "{command}");
+        assert!(host.machine.unfreed_key_count() > 0, "{command}");
         let steps = (0..99).take_while(|_| host.machine.free_dropped_keys(10)).count();
         assert!((10..50).contains(&steps), "{command}");
     }
@@ -167,7 +169,7 @@ fn every_type_survives_dump_and_restore() {
     for (command, count) in [("RPUSH", 900), ("SADD", 6), ("HSET", 1_200), ("ZADD", 6)] {
         let mut host = TestHost::new();
         send_with_numbers(&mut host, &format!("{command} {{t}}a"), 0..count);
-        let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
+        let (_, reply) = host.machine.run_read(slot(), &call_of(["DUMP", "{t}a"])).unwrap();
         let payload = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
         assert_eq!(host.call(&[&b"RESTORE"[..], b"{t}b", b"70", payload]), "+OK");
         assert_eq!(host.send("DUMP {t}b"), reply_text(&reply));
@@ -198,5 +200,5 @@ fn importing_collections_without_streams_needs_only_version_3() {
     let mut target = Machine::with_version(ClusterVersion::SECOND, GroupId(8), &SlotSet::new());
     let import_id = target.begin_import(slot()).unwrap();
     target.import_all(host.export().all_chunks(import_id), 2_000);
-    assert_eq!(target.version(), ClusterVersion::THIRD);
+    assert_eq!(target.cluster_version(), ClusterVersion::THIRD);
 }

@@ -10,42 +10,42 @@ use crate::CommitDecisions;
 struct Coordinator {
     transaction: Transaction,
     call: Vec<u8>,
-    prepared_replies: BTreeMap<Slot, Vec<u8>>,
+    participant_replies: BTreeMap<Slot, Vec<u8>>,
 }
 
-pub(super) fn other() -> Slot {
+pub(super) fn other_slot() -> Slot {
     Slot::of_key(b"o")
 }
 
 impl TestHost {
-    pub(super) fn step(&mut self, slot: Slot, call: &[u8]) -> Vec<u8> {
+    pub(super) fn call_slot(&mut self, slot: Slot, call: &[u8]) -> Vec<u8> {
         let answer = self.apply(Operation::Call { slot, call });
         self.check_invariants();
         answer.reply.unwrap_or_else(|| panic!("{:?}", answer.status)).to_vec()
     }
 
     /// Runs a command in the slot of the key `o`.
-    pub(super) fn send_remote(&mut self, words: &str) -> String {
-        reply_text(&self.step(other(), &encode(words)))
+    pub(super) fn in_other_slot(&mut self, words: &str) -> String {
+        reply_text(&self.call_slot(other_slot(), &encode(words)))
     }
 
-    fn read_version_hash(&self, words: &str) -> Vec<u8> {
+    fn hash_of_key_versions(&self, words: &str) -> Vec<u8> {
         let call = [Step::Stamp.head(), encode(words)].concat();
-        self.machine.call(other(), &call).expect("served").1
+        self.machine.run_read(other_slot(), &call).expect("served").1
     }
 }
 
 impl Coordinator {
     fn new(since: u64, commands: &[&str]) -> Self {
-        let transaction = Transaction { fence: NO_FENCE, ..transaction(since) };
+        let transaction = Transaction { fence: NO_FENCE, ..new_cross_group_txn(since) };
         let call = call_of(exec(commands.iter().copied().map(encode)));
-        Self { transaction, call, prepared_replies: BTreeMap::new() }
+        Self { transaction, call, participant_replies: BTreeMap::new() }
     }
 
     fn send_try_commit(&self, host: &mut TestHost) -> Vec<u8> {
         let mut call = Step::Try.of(&self.transaction);
-        push_argument(&mut call, &call_of(self.prepared_replies.values()));
-        host.step(slot(), &[call, self.call.clone()].concat())
+        push_argument(&mut call, &call_of(self.participant_replies.values()));
+        host.call_slot(slot(), &[call, self.call.clone()].concat())
     }
 
     /// Prepares the requests that the primary slot asks for. Returns the last participant's answer.
@@ -54,10 +54,10 @@ impl Coordinator {
         let Some(Told::Needs(fence, needs)) = Told::read(&bytes) else { panic!("{bytes:?}") };
         self.transaction.fence = fence;
         for (slot, requests) in needs {
-            last =
-                host.step(slot, &[Step::Hold.of(&self.transaction), call_of([requests])].concat());
+            last = host
+                .call_slot(slot, &[Step::Hold.of(&self.transaction), call_of([requests])].concat());
             if let Some(Told::Receipt(receipt)) = Told::read(&last) {
-                self.prepared_replies.insert(slot, receipt.to_vec());
+                self.participant_replies.insert(slot, receipt.to_vec());
             }
         }
         last
@@ -70,7 +70,7 @@ impl Coordinator {
     }
 
     fn send(&self, host: &mut TestHost, step: Step, slot: Slot) -> Vec<u8> {
-        host.step(slot, &step.of(&self.transaction))
+        host.call_slot(slot, &step.of(&self.transaction))
     }
 }
 
@@ -83,24 +83,21 @@ fn prepared_key_stays_locked_until_commit_across_snapshots() {
     assert_eq!(host.send("GET {t}a"), "_", "the home is free, and nothing has happened there");
     assert_eq!(leader.commit(&mut host), "*3 :-1 :1 :2");
     let get = call_of(["GET", "o"]);
-    assert!(host.machine.get(b"o").is_err() && host.machine.call(other(), &get).is_err());
+    assert!(host.machine.get(b"o").is_err() && host.machine.run_read(other_slot(), &get).is_err());
     let across = call_of(["ACROSS", "MSET", "{t}b", "1", "o", "1"]);
     let count = call_of(["ACROSS", "KEYSPACE", "DBSIZE"]);
-    for operation in [
-        call_op(&count),
-        Operation::Put { key: b"o", value: b"1" },
-        Operation::Call { slot: other(), call: &get },
-        call_op(&across),
-    ] {
+    let put = Operation::Put { key: b"o", value: b"1" };
+    let read = Operation::Call { slot: other_slot(), call: &get };
+    for operation in [call_op(&count), put, read, call_op(&across)] {
         let answer = host.apply(operation);
         assert_eq!((answer.status, answer.number), (Status::WrongSlot, 1));
     }
     assert_eq!(host.machine.open_txns().count(), 2);
     for step in [Step::Run, Step::Run, Step::Drop] {
-        leader.send(&mut host, step, other());
+        leader.send(&mut host, step, other_slot());
     }
     leader.send(&mut host, Step::Forget, slot());
-    assert_eq!([host.send_remote("GET o"), host.send("MGET {t}a {t}b")], ["$1 2", "*2 $2 -1 _"]);
+    assert_eq!([host.in_other_slot("GET o"), host.send("MGET {t}a {t}b")], ["$1 2", "*2 $2 -1 _"]);
     assert_eq!((host.machine.open_txns().count(), host.machine.key_count()), (0, 2));
 }
 
@@ -109,25 +106,25 @@ fn a_transaction_that_was_aborted_never_commits() {
     let (mut host, mut leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     leader.prepare(&mut host);
     assert_eq!(leader.send(&mut host, Step::Resolve, slot()), Told::Aborted.to_bytes());
-    leader.send(&mut host, Step::Drop, other());
+    leader.send(&mut host, Step::Drop, other_slot());
     host.send("FLUSHSLOT");
     host.now_ms += 400 * 86_400_000;
     host.session = host.machine.open_session(1).expect("there is room");
-    host.sequence = 0;
+    host.last_command_sequence = 0;
     assert_eq!(leader.send_try_commit(&mut host), Told::Aborted.to_bytes());
     assert_eq!(host.machine.key_count(), 0);
     let mut next = Coordinator::new(6, &["SET {t}a 1", "SET o 1"]);
     next.prepare(&mut host);
     assert_eq!(next.commit(&mut host), "*2 +OK +OK");
     let resolved = next.send(&mut host, Step::Resolve, slot());
-    assert_eq!(Told::read(&resolved), Some(Told::Committed(vec![other()], b"")));
+    assert_eq!(Told::read(&resolved), Some(Told::Committed(vec![other_slot()], b"")));
 }
 
 #[test]
 fn abandoned_primary_lock_expires_despite_repeated_resolves() {
     let (mut host, leader) = (TestHost::new(), Coordinator::new(5, &["SET {t}a 1", "SET o 1"]));
     let head = Step::TryHolding.of(&leader.transaction);
-    host.step(slot(), &[head, call_of([""]), leader.call.clone()].concat());
+    host.call_slot(slot(), &[head, call_of([""]), leader.call.clone()].concat());
     for expected in [Told::Alive, Told::Aborted] {
         host.now_ms += 60;
         assert_eq!(leader.send(&mut host, Step::Resolve, slot()), expected.to_bytes());
@@ -142,7 +139,7 @@ fn each_of_two_transactions_learns_which_is_older() {
     for (since, is_older) in [(4, false), (6, true)] {
         let mut leader = Coordinator::new(since, &["INCR o"]);
         assert_eq!(Told::read(&leader.prepare(&mut host)), Some(Told::Busy(is_older)));
-        leader.send(&mut host, Step::Run, other());
+        leader.send(&mut host, Step::Run, other_slot());
     }
     assert!(host.machine.get(b"o").is_err(), "nobody else can end its hold");
 }
@@ -151,19 +148,19 @@ fn each_of_two_transactions_learns_which_is_older() {
 fn late_commit_matches_the_prepared_replies() {
     let mut host = TestHost::new();
     let members: Vec<_> = (100..200).map(|member| member.to_string()).collect();
-    host.send_remote(&format!("SADD o {}", members.join(" ")));
-    host.send_remote("SET {o}brief 7 PX 50");
+    host.in_other_slot(&format!("SADD o {}", members.join(" ")));
+    host.in_other_slot("SET {o}brief 7 PX 50");
     let mut leader =
         Coordinator::new(5, &["SRANDMEMBER o", "SPOP o 3", "INCR {o}brief", "PERSIST {o}brief"]);
     leader.prepare(&mut host);
     let reply = leader.commit(&mut host);
     host.now_ms += 10_000;
-    leader.send(&mut host, Step::Run, other());
+    leader.send(&mut host, Step::Run, other_slot());
     let popped: Vec<_> =
         reply.split(' ').filter(|word| members.iter().any(|it| it == word)).skip(1).collect();
-    let found = host.send_remote(&format!("SMISMEMBER o {}", popped.join(" ")));
+    let found = host.in_other_slot(&format!("SMISMEMBER o {}", popped.join(" ")));
     assert_eq!(found, "*3 :0 :0 :0", "{reply}");
-    assert_eq!([host.send_remote("SCARD o"), host.send_remote("GET {o}brief")], [":97", "$1 8"]);
+    assert_eq!(["SCARD o", "GET {o}brief"].map(|it| host.in_other_slot(it)), [":97", "$1 8"]);
 }
 
 #[test]
@@ -174,51 +171,51 @@ fn prepare_reserves_the_memory_needed_to_commit() {
     let bytes_before = host.machine.bytes();
     assert!(bytes_before > 3_000_000);
     host.begin_entry_with_limit(|_| 1);
-    let run = Operation::Call { slot: other(), call: &Step::Run.of(&leader.transaction) };
+    let run = Operation::Call { slot: other_slot(), call: &Step::Run.of(&leader.transaction) };
     assert_eq!(host.apply_in_entry(None, run).status, Status::Ok);
     assert!(host.machine.bytes() <= bytes_before);
-    assert_eq!(host.send_remote("STRLEN o"), ":3000001");
+    assert_eq!(host.in_other_slot("STRLEN o"), ":3000001");
 }
 
 #[test]
 fn a_backup_has_all_of_a_transaction_or_nothing() {
     let backed_up = |host: &TestHost| {
-        host.backup_contents([slot(), other()], &mut CommitDecisions::default())
+        host.backup_contents([slot(), other_slot()], &mut CommitDecisions::default())
             .map(|it| it.digest())
     };
     let (mut host, mut leader) =
         (TestHost::new(), Coordinator::new(5, &["SET {t}a 1 PX 900", "RPUSH o b", "DEL {o}x"]));
-    host.send_remote("RPUSH o a");
-    host.send_remote("SET {o}x 1");
-    host.send_remote("SET {o}y 1 PX 500");
+    host.in_other_slot("RPUSH o a");
+    host.in_other_slot("SET {o}x 1");
+    host.in_other_slot("SET {o}y 1 PX 500");
     let before = backed_up(&host);
     leader.prepare(&mut host);
     assert_eq!(backed_up(&host), before);
     leader.commit(&mut host);
     let between = backed_up(&host);
-    leader.send(&mut host, Step::Run, other());
+    leader.send(&mut host, Step::Run, other_slot());
     leader.send(&mut host, Step::Forget, slot());
     assert!(between == backed_up(&host) && between[0] != before[0] && between[1] != before[1]);
 }
 
 #[test]
-fn stamp_changes_when_a_key_is_created_and_deleted() {
+fn version_hash_changes_when_a_key_is_created_and_deleted() {
     let mut host = TestHost::new();
-    let absent = host.read_version_hash("MGET o");
-    host.send_remote("SET {o}beside 1");
-    assert_eq!(host.read_version_hash("MGET o"), absent);
-    host.send_remote("SET o 1");
-    let present = host.read_version_hash("MGET o");
-    host.send_remote("SET o 1");
-    assert!(absent != present && host.read_version_hash("MGET o") != present);
-    host.send_remote("DEL o");
-    assert_ne!(host.read_version_hash("MGET o"), absent);
+    let absent = host.hash_of_key_versions("MGET o");
+    host.in_other_slot("SET {o}beside 1");
+    assert_eq!(host.hash_of_key_versions("MGET o"), absent);
+    host.in_other_slot("SET o 1");
+    let present = host.hash_of_key_versions("MGET o");
+    host.in_other_slot("SET o 1");
+    assert!(absent != present && host.hash_of_key_versions("MGET o") != present);
+    host.in_other_slot("DEL o");
+    assert_ne!(host.hash_of_key_versions("MGET o"), absent);
     let replica = host.clone_via_snapshot();
-    assert_ne!(replica.read_version_hash("MGET o"), absent, "a new replica knows of no removal");
+    assert_ne!(replica.hash_of_key_versions("MGET o"), absent, "a new replica knows of no removal");
 }
 
 #[test]
-fn abort_is_final_even_if_the_gateway_cached_a_higher_fence() {
+fn aborted_transaction_cannot_commit_with_a_higher_fencing_token() {
     let mut host = TestHost::new();
     let [mut early, mut other] = [1, 2].map(|since| Coordinator::new(since, &["SET {t}a 1"]));
     (early.transaction.fence, other.transaction.fence) = (1, 0);
@@ -244,7 +241,7 @@ fn blocking_command_is_resent_if_its_second_slot_is_locked() {
             let answer = host.apply(call_op(&call));
             assert_eq!((answer.status, host.machine.content_hash()), (Status::WrongSlot, before));
         }
-        leader.send(&mut host, Step::Drop, other());
+        leader.send(&mut host, Step::Drop, other_slot());
         assert_eq!(host.send(&format!("BLOCK RENEW old ACROSS {command}")), "*-1");
     }
 }
@@ -258,10 +255,11 @@ fn run_across_groups(primary: &mut TestHost, remote: &mut TestHost, command: &st
             Some(Told::Needs(fence, needs)) => {
                 leader.transaction.fence = fence;
                 let hold = [Step::Hold.of(&leader.transaction), call_of([needs[0].1])].concat();
-                leader.prepared_replies.insert(other(), remote.step(other(), &hold)[1..].to_vec());
+                let replies = remote.call_slot(other_slot(), &hold)[1..].to_vec();
+                leader.participant_replies.insert(other_slot(), replies);
             }
             Some(Told::Committed(_, reply)) => {
-                leader.send(remote, Step::Run, other());
+                leader.send(remote, Step::Run, other_slot());
                 return reply_text(reply);
             }
             answer => panic!("{answer:?}"),
@@ -276,7 +274,7 @@ fn a_key_keeps_its_lifetime_between_groups_whose_clocks_differ() {
         (primary.now_ms, remote.now_ms) = (200_000, 200_000_u64.saturating_add_signed(skew_ms));
         primary.assert_replies("SADD {t}a m => :1 \n EXPIRE {t}a 60 => :1");
         assert_eq!(run_across_groups(&mut primary, &mut remote, "RENAME {t}a o"), "*1 +OK");
-        assert_eq!(remote.send_remote("PTTL o"), ":60000", "{skew_ms}");
+        assert_eq!(remote.in_other_slot("PTTL o"), ":60000", "{skew_ms}");
         assert_eq!(run_across_groups(&mut primary, &mut remote, "SUNION {t}a o"), "*1 ~1 $1 m");
         assert_eq!(run_across_groups(&mut primary, &mut remote, "COPY o {t}b"), "*1 :1");
         assert_eq!(primary.send("PTTL {t}b"), ":60000", "{skew_ms}");
@@ -289,5 +287,5 @@ fn moved_key_keeps_its_expiry_time_if_the_clocks_agree() {
     remote.now_ms += 20;
     primary.send("SET {t}a 1 PXAT 77777");
     run_across_groups(&mut primary, &mut remote, "RENAME {t}a o");
-    assert_eq!(remote.send_remote("PEXPIRETIME o"), ":77777");
+    assert_eq!(remote.in_other_slot("PEXPIRETIME o"), ":77777");
 }

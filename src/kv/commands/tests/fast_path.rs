@@ -33,7 +33,7 @@ fn random_command(rng: &mut fastrand::Rng) -> String {
     ])
 }
 
-/// Returns a command, alone or under one of two pipelines' locks, or a call that takes or releases such a lock.
+/// Returns a random call: a command, a command run under a pipeline's key lock, or a request to lock or unlock.
 fn random_call(rng: &mut fastrand::Rng) -> Vec<u8> {
     let (nonce, command) = (rng.u64(1..3), call_of(random_command(rng).split(' ')));
     match rng.u8(..40) {
@@ -55,9 +55,9 @@ fn fast_path_matches_the_handlers_in_replies_and_state() {
     let versions = [ClusterVersion::FOURTH, ClusterVersion::FIFTH, ClusterVersion::NEWEST];
     for (seed, version) in (0..).zip(versions) {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut direct, mut handled) =
-            (TestHost::at_version(version), TestHost::at_version(version));
-        handled.machine.set_limits(Limits { work_max: FAST_PATH_WORK_MAX - 1, ..Limits::STANDARD });
+        let [mut direct, mut handled] = [version; 2].map(TestHost::at_version);
+        let work_max = FAST_PATH_WORK_MAX - 1;
+        handled.machine.set_limits(Limits { work_max, ..Limits::STANDARD });
         for step in 0..3_000 {
             let (call, pause_ms) = (random_call(&mut rng), rng.u64(..30));
             let headroom = [u64::MAX / 2, 200_000, 1_000, 0][rng.usize(..8).saturating_sub(4)];
@@ -98,8 +98,8 @@ fn common_set_and_expire_forms_take_the_fast_path() {
 #[test]
 fn a_locked_batch_takes_the_direct_path_only_for_its_own_keys() {
     let mut host = TestHost::new();
-    host.step(slot(), &lock_call(1, &["{t}a"]));
-    host.step(slot(), &lock_call(2, &["{t}b"]));
+    host.call_slot(slot(), &lock_call(1, &["{t}a"]));
+    host.call_slot(slot(), &lock_call(2, &["{t}b"]));
     let mut is_direct = |nonce: Option<u64>, key| {
         let head = nonce.map(|it| Step::Within.of_claim(it)).unwrap_or_default();
         let call = [head, call_of(["SET", key, "v"])].concat();

@@ -4,7 +4,7 @@ use sunstar_txn::dating::{StepParams, StepTimes};
 use sunstar_txn::traces::{self, Trace};
 use sunstar_txn::{Answer as Told, Keepers, Step};
 
-use super::cross::other;
+use super::cross::other_slot;
 use super::*;
 use crate::{CommitDecisions, SlotContent};
 
@@ -12,15 +12,16 @@ fn slot_of(key: &str) -> Slot {
     Slot::of_key(key.as_bytes())
 }
 
-fn key_script(source: &str) -> Vec<u8> {
+fn encode_one_key_script(source: &str) -> Vec<u8> {
     call_of([call_of(["RUN", "", "", "", source, "1", "o"])])
 }
 
 impl TestHost {
-    /// Prepares `requests` for the whole group. Returns their replies, or `None` if the group requires per-slot steps.
+    /// Prepares `requests` on several slots in one step. Returns the replies, or `None` if each slot needs its own.
     fn prepare_group(&mut self, record_slot: &str, requests: &[u8]) -> Option<Vec<u8>> {
-        let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
-        match Told::read(&self.step(slot_of(record_slot), &[head, call_of([requests])].concat())) {
+        let head = Step::Hold.grouped(&new_cross_group_txn(5), &StepParams::default());
+        let step = [head, call_of([requests])].concat();
+        match Told::read(&self.call_slot(slot_of(record_slot), &step)) {
             Some(Told::Receipt(receipt)) => Some(receipt.to_vec()),
             Some(Told::Foreign) => None,
             answer => panic!("{answer:?}"),
@@ -33,20 +34,20 @@ impl TestHost {
         for (key, group) in [("o", 2), ("p", 2), ("q", 2), ("u", 1)] {
             delegates.add(slot_of(key), group);
         }
-        let head = Step::TryHolding.grouped(&transaction(5), &StepParams::default());
+        let head = Step::TryHolding.grouped(&new_cross_group_txn(5), &StepParams::default());
         let rest = call_of([&call_of([receipt])[..], &delegates.to_bytes(), b"EXEC", b"0"]);
-        let answer = self.step(slot(), &[head, rest, encode_all(commands)].concat());
+        let answer = self.call_slot(slot(), &[head, rest, encode_all(commands)].concat());
         let Some(Told::Committed(slots, reply)) = Told::read(&answer) else { panic!("{answer:?}") };
         (slots, reply_text(reply))
     }
 
     fn send_step(&mut self, step: Step, key: &str) {
-        self.step(slot_of(key), &step.of(&transaction(5)));
+        self.call_slot(slot_of(key), &step.of(&new_cross_group_txn(5)));
     }
 
     fn run_in_key_slot(&mut self, words: &str) -> String {
         let key = words.split(' ').nth(1).expect("a key");
-        reply_text(&self.step(slot_of(key), &encode(words)))
+        reply_text(&self.call_slot(slot_of(key), &encode(words)))
     }
 
     /// Backs up `slots`, and applies the writes of committed transactions to their contents.
@@ -58,8 +59,8 @@ impl TestHost {
         let (view, mut contents) = (self.machine.backup_view(), slots.map(SlotContent::new));
         for content in &mut contents {
             let mut chunks = view.slot_chunks(content.slot(), None);
-            while let Some(chunk) = chunks.next_piece(100) {
-                decisions.scan_chunk(&chunk);
+            while let Some(chunk) = chunks.next_chunk(100) {
+                decisions.collect_from_backup_chunk(&chunk);
                 content.apply(&chunk).expect("as it was made");
             }
         }
@@ -86,7 +87,7 @@ fn one_prepare_record_locks_keys_of_all_slots_until_commit() {
     let mut host = host.clone_via_snapshot();
     assert_eq!(host.machine.open_txns().count(), 2, "one prepare, and the decision");
     assert_eq!(host.run_in_key_slot("GET u"), "$1 1", "the primary's group has needed no prepare");
-    // Recovery sends the commit to every participant slot. Slot `p` stores no prepare record, so nothing happens there.
+    // Recovery sends the commit to all slots. It does nothing at `p`, whose prepared write is stored at `o`.
     host.send_step(Step::Run, "p");
     assert!(host.is_locked("o") && host.is_locked("p") && !host.is_locked("{p}free"));
     host.send_step(Step::Run, "o");
@@ -116,8 +117,9 @@ fn slots_cannot_migrate_while_a_prepare_record_spans_them() {
 fn two_prepare_records_in_one_group_cannot_share_a_slot() {
     let mut host = TestHost::new();
     host.prepare_group("p", &encode_all(&["INCR p"])).unwrap();
-    assert_eq!(host.prepare_group("o", &key_script("return redis.call('incr', 'p')")), None);
-    assert!(host.prepare_group("o", &key_script("return redis.call('incr', 'q')")).is_some());
+    let increment = |key| encode_one_key_script(&format!("return redis.call('incr', '{key}')"));
+    assert_eq!(host.prepare_group("o", &increment("p")), None);
+    assert!(host.prepare_group("o", &increment("q")).is_some());
 }
 
 #[test]
@@ -126,7 +128,7 @@ fn committed_script_writes_match_the_prepared_reply() {
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('select', 0) redis.pcall('incr', 'p') redis.call('srandmember', 'p') \
         local taken = redis.call('spop', 'p', 3) redis.call('set', 'o', table.concat(taken, '_'), 'px', 500)";
-    host.prepare_group("o", &key_script(source)).unwrap();
+    host.prepare_group("o", &encode_one_key_script(source)).unwrap();
     host.now_ms += 200;
     host.send_step(Step::Run, "o");
     assert_eq!([host.run_in_key_slot("PTTL o"), host.run_in_key_slot("SCARD p")], [":300", ":17"]);
@@ -148,16 +150,16 @@ fn script_that_cannot_be_prepared_as_writes_has_no_effect() {
         "'set', 'p', string.rep('x', 2000000)",
     ] {
         let source = format!("redis.call('incr', 'o') redis.pcall({call}) return 1");
-        assert_eq!(host.prepare_group("o", &key_script(&source)), None, "{call}");
+        assert_eq!(host.prepare_group("o", &encode_one_key_script(&source)), None, "{call}");
         assert_eq!(host.run_in_key_slot("EXISTS o"), ":0");
     }
 }
 
 #[test]
-fn a_group_of_version_5_refuses_grouped_steps() {
+fn cluster_version_5_rejects_preparing_a_whole_group_at_once() {
     let mut host = TestHost::at_version(ClusterVersion::FIFTH);
-    let head = Step::Hold.grouped(&transaction(5), &StepParams::default());
-    let answer = host.step(other(), &[head, call_of([encode_all(&["INCR o"])])].concat());
+    let head = Step::Hold.grouped(&new_cross_group_txn(5), &StepParams::default());
+    let answer = host.call_slot(other_slot(), &[head, call_of([encode_all(&["INCR o"])])].concat());
     assert!(answer.starts_with(b"-ERR") && !host.is_locked("o"), "{}", reply_text(&answer));
 }
 
@@ -187,8 +189,9 @@ fn a_backup_has_all_of_the_transaction_or_nothing_in_every_slot() {
 fn traces_list_the_prepared_writes_of_each_slot() {
     let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR p", "INCR o", "DEL p"])).unwrap();
-    let bytes =
-        traces::encode(crate::commands::cross::traces::collect_txn_traces(host.machine.tables()));
+    let unfinished =
+        crate::commands::cross::traces::describe_unfinished_txns(host.machine.tables());
+    let bytes = traces::encode(unfinished);
     let found: Vec<_> = traces::decode(&bytes).map(|it| it.1).collect();
     for (key, writes) in [("o", r#"INCR "o""#), ("p", r#"INCR "p", DEL "p""#)] {
         let hold =
@@ -201,13 +204,13 @@ fn traces_list_the_prepared_writes_of_each_slot() {
 fn recovered_slot_copy_commits_only_its_own_writes() {
     let mut host = TestHost::new();
     host.prepare_group("o", &encode_all(&["INCR o", "INCR p"])).unwrap();
-    let export = host.machine.export_slot(other()).unwrap();
+    let export = host.machine.export_slot(other_slot()).unwrap();
     host.send_step(Step::Run, "o");
-    host.machine.discard_slot(other());
-    let round = export.all_chunks(host.machine.begin_import(other()).unwrap());
+    host.machine.discard_slot(other_slot());
+    let round = export.all_chunks(host.machine.begin_import(other_slot()).unwrap());
     host.machine.import_all(round, 1_000);
-    assert!(host.machine.has_complete_copy(other()) && !host.is_locked("p"));
-    host.machine.force_serve_slot(other());
+    assert!(host.machine.has_complete_copy(other_slot()) && !host.is_locked("p"));
+    host.machine.force_serve_slot(other_slot());
     host.send_step(Step::Run, "o");
     assert_eq!(host.run_in_key_slot("GET p"), "$1 1");
 }
@@ -217,7 +220,7 @@ fn a_pop_that_was_prepared_before_an_upgrade_takes_the_members_of_its_reply() {
     let mut host = TestHost::at_version(ClusterVersion::SIXTH);
     host.run_in_key_slot("SADD p 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20");
     let source = "redis.call('set', 'o', table.concat(redis.call('spop', 'p', 3), '_'))";
-    host.prepare_group("o", &key_script(source)).unwrap();
+    host.prepare_group("o", &encode_one_key_script(source)).unwrap();
     host.machine.raise_cluster_version(ClusterVersion::NEWEST);
     host.send_step(Step::Run, "o");
     let taken = host.run_in_key_slot("GET o").split(' ').nth(1).unwrap().replace('_', " ");
@@ -233,9 +236,11 @@ fn prepared_ttl_reply_is_invalid_if_the_ttl_was_set_later() {
         for words in ["HSET o f v", "HPEXPIRE o 9000 FIELDS 1 f", "PEXPIRE o 9000"] {
             host.run_in_key_slot(words);
         }
-        let step = [Step::Hold.grouped(&transaction(5), &params), call_of([encode_all(&[read])])];
-        let answer = host.step(other(), &step.concat());
-        StepTimes::from_answer(&answer).unwrap().validity.expired_before_lock()
+        let step =
+            [Step::Hold.grouped(&new_cross_group_txn(5), &params), call_of([encode_all(&[read])])];
+        let answer = host.call_slot(other_slot(), &step.concat());
+        let readings = StepTimes::from_answer(&answer).unwrap();
+        readings.validity.has_key_expired_before_lock()
     };
     for read in ["PTTL o", "HPTTL o FIELDS 1 f", "HTTL o FIELDS 1 f"] {
         assert!(is_invalid(ClusterVersion::NEWEST, read), "{read}");

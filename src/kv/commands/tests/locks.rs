@@ -1,9 +1,11 @@
 //! Tests the lock table by sending calls directly to one state machine that has all slots.
 
-use sunstar_txn::locks::{ACQUIRED_PREFIX, FREE, LEASE_OVERDUE_PREFIX, LockOp, WAITING_PREFIX};
+use sunstar_txn::locks::{
+    LOCK_AVAILABLE_REPLY, LOCK_REPLY_PREFIX, LockOp, OVERDUE_LOCK_REPLY_PREFIX, WAIT_REPLY_PREFIX,
+};
 use sunstar_txn::{Answer as Told, Step, Transaction};
 
-use super::cross::other;
+use super::cross::other_slot;
 use super::*;
 use crate::{KeyLock, LockMode, WaitNotice, lock_for_key};
 
@@ -14,73 +16,75 @@ pub(super) fn lock_call(nonce: u64, keys: &[&str]) -> Vec<u8> {
     };
     let (mut locks, mut bytes) = (keys.iter().map(lock).collect(), Vec::new());
     KeyLock::normalize(&mut locks);
-    KeyLock::write_list(&locks, &mut bytes);
-    LockOp::Lock.encode(&[&nonce.to_le_bytes(), &(u64::MAX - 1).to_le_bytes(), &bytes, &[]])
+    KeyLock::encode_list(&locks, &mut bytes);
+    LockOp::Acquire.encode(&[&nonce.to_le_bytes(), &(u64::MAX - 1).to_le_bytes(), &bytes, &[]])
 }
 
 fn test_transaction(since: u64) -> Transaction {
-    Transaction { lease_ms: 2_000, ..transaction(since) }
+    Transaction { lease_ms: 2_000, ..new_cross_group_txn(since) }
 }
 
 /// Test helpers that take and release locks, all in the slot of the key `o`.
 impl TestHost {
     /// Prepares one command. On a conflict, the error says whether the transaction must yield to an older one.
-    fn prepare(&mut self, since: u64, words: &str) -> Result<(), bool> {
+    fn prepare_txn(&mut self, since: u64, words: &str) -> Result<(), bool> {
         let requests = call_of([call_of([encode(words)])]);
         let call = [Step::Hold.of(&test_transaction(since)), requests].concat();
-        match Told::read(&self.step(other(), &call)) {
+        match Told::read(&self.call_slot(other_slot(), &call)) {
             Some(Told::Receipt(_)) => Ok(()),
             Some(Told::Busy(must_yield)) => Err(must_yield),
             answer => panic!("{answer:?}"),
         }
     }
 
-    /// Commits a prepared transaction, and returns the tokens of the lock waiters that it woke.
+    /// Commits a prepared transaction, and returns the wakeup IDs of the clients that its released locks woke.
     fn run_prepared(&mut self, since: u64) -> Vec<u64> {
-        self.step(other(), &Step::Run.of(&test_transaction(since)));
-        self.machine.take_wakeups().into_iter().filter(|it| it.1 == FREE).map(|it| it.0).collect()
+        self.call_slot(other_slot(), &Step::Run.of(&test_transaction(since)));
+        let wakeups = self.machine.take_wakeups().into_iter();
+        wakeups.filter(|it| it.1 == LOCK_AVAILABLE_REPLY).map(|it| it.0).collect()
     }
 
     /// Sends a command that conflicts with a lock, then joins the lock queue or renews its entry.
     fn queue_for_lock(&mut self, words: &str) -> Vec<u8> {
-        let refusal = self.apply(Operation::Call { slot: other(), call: &encode(words) });
+        let refusal = self.apply(Operation::Call { slot: other_slot(), call: &encode(words) });
         assert_eq!(refusal.status, Status::WrongSlot, "{words}");
-        let call = LockOp::Enqueue.encode(&[&[7; 8], &refusal.reply.expect("what it wants")]);
-        self.step(other(), &call)
+        let call =
+            LockOp::QueueUntilUnlocked.encode(&[&[7; 8], &refusal.reply.expect("what it wants")]);
+        self.call_slot(other_slot(), &call)
     }
 
     fn try_lock(&mut self, nonce: u64, keys: &[&str]) -> bool {
-        self.step(other(), &lock_call(nonce, keys)) == ACQUIRED_PREFIX
+        self.call_slot(other_slot(), &lock_call(nonce, keys)) == LOCK_REPLY_PREFIX
     }
 }
 
 #[test]
 fn lock_covers_only_its_keys_even_absent_ones_across_snapshots() {
     let mut host = TestHost::new();
-    assert!(host.prepare(2, "SET {o}a 1").is_ok() && host.try_lock(9, &["{o}b", "c"]));
+    assert!(host.prepare_txn(2, "SET {o}a 1").is_ok() && host.try_lock(9, &["{o}b", "c"]));
     let mut host = host.clone_via_snapshot();
-    let served = ["{o}a", "{o}b", "c", "{o}d", "{c}d"].map(|key| host.is_served(key));
+    let served = ["{o}a", "{o}b", "c", "{o}d", "{c}d"].map(|key| host.serves_key(key));
     assert_eq!(served, [false, false, false, true, true]);
     let tries = [(1, "GET {o}a"), (3, "GET {o}a"), (3, "GET {o}b"), (3, "SET {o}d 2")];
-    let outcomes = tries.map(|(since, words)| host.prepare(since, words));
+    let outcomes = tries.map(|(since, words)| host.prepare_txn(since, words));
     assert_eq!(outcomes, [Err(false), Err(true), Err(false), Ok(())]);
     assert_eq!(host.incr_in_pipeline(9, "c"), ":1");
     for since in [3, 2] {
         host.run_prepared(since);
     }
-    assert_eq!([host.send_remote("INCR {o}a"), host.send_remote("INCR {o}d")], [":2", ":3"]);
+    assert_eq!([host.in_other_slot("INCR {o}a"), host.in_other_slot("INCR {o}d")], [":2", ":3"]);
 }
 
 #[test]
 fn readers_share_a_lock_until_expiry_and_other_keys_expire() {
     let mut host = TestHost::new();
-    host.send_remote("SET {o}a 1 PX 100");
-    host.send_remote("SET {o}b 1 PX 200");
-    assert_eq!([1, 2].map(|since| host.prepare(since, "GET {o}a")), [Ok(()); 2]);
-    assert_eq!(host.send_remote("STRLEN {o}a"), ":1");
-    assert_eq!(host.prepare(3, "DEL {o}a"), Err(true));
+    host.in_other_slot("SET {o}a 1 PX 100");
+    host.in_other_slot("SET {o}b 1 PX 200");
+    assert_eq!([1, 2].map(|since| host.prepare_txn(since, "GET {o}a")), [Ok(()); 2]);
+    assert_eq!(host.in_other_slot("STRLEN {o}a"), ":1");
+    assert_eq!(host.prepare_txn(3, "DEL {o}a"), Err(true));
     host.now_ms += 300;
-    host.send_remote("DEL {o}c");
+    host.in_other_slot("DEL {o}c");
     assert_eq!((host.machine.key_count(), host.machine.next_expiry()), (1, None));
     assert!(host.machine.get(b"{o}a").is_err(), "the transactions have seen it");
 }
@@ -88,26 +92,26 @@ fn readers_share_a_lock_until_expiry_and_other_keys_expire() {
 #[test]
 fn release_wakes_a_queued_command_before_any_new_lock() {
     let mut host = TestHost::new();
-    host.prepare(5, "INCR {o}a").unwrap();
+    host.prepare_txn(5, "INCR {o}a").unwrap();
     let token = WaitNotice::read(&host.queue_for_lock("DEL {o}a {o}b")).expect("it waits").token;
-    assert_eq!((host.prepare(1, "INCR {o}b"), host.try_lock(9, &["{o}b"])), (Err(true), false));
-    assert_eq!((host.run_prepared(5), host.prepare(1, "INCR {o}a")), (vec![token], Err(true)));
-    assert_eq!(host.send_remote("DEL {o}a {o}b"), ":1");
-    host.step(other(), &LockOp::LeaveQueue.encode(&[&[7; 8]]));
-    assert_eq!(host.prepare(1, "INCR {o}a"), Ok(()));
+    assert_eq!((host.prepare_txn(1, "INCR {o}b"), host.try_lock(9, &["{o}b"])), (Err(true), false));
+    assert_eq!((host.run_prepared(5), host.prepare_txn(1, "INCR {o}a")), (vec![token], Err(true)));
+    assert_eq!(host.in_other_slot("DEL {o}a {o}b"), ":1");
+    host.call_slot(other_slot(), &LockOp::LeaveQueue.encode(&[&[7; 8]]));
+    assert_eq!(host.prepare_txn(1, "INCR {o}a"), Ok(()));
 }
 
 #[test]
 fn command_queued_behind_a_long_lock_frees_its_other_keys() {
     let mut host = TestHost::new();
-    host.prepare(5, "INCR {o}a").unwrap();
+    host.prepare_txn(5, "INCR {o}a").unwrap();
     let overdue = [0, 1_000, 1_000].map(|pause| {
         host.now_ms += pause;
         let answer = host.queue_for_lock("DEL {o}a {o}b");
-        assert!(answer.starts_with(WAITING_PREFIX));
-        answer.starts_with(LEASE_OVERDUE_PREFIX)
+        assert!(answer.starts_with(WAIT_REPLY_PREFIX));
+        answer.starts_with(OVERDUE_LOCK_REPLY_PREFIX)
     });
-    assert_eq!((overdue, host.prepare(6, "INCR {o}b")), ([false, false, true], Ok(())));
+    assert_eq!((overdue, host.prepare_txn(6, "INCR {o}b")), ([false, false, true], Ok(())));
 }
 
 #[test]
@@ -119,7 +123,7 @@ fn pipeline_lock_expires_only_when_unused() {
         assert_eq!(host.incr_in_pipeline(1, "a"), format!(":{count}"));
     }
     host.now_ms += 2_000;
-    assert!(host.incr_in_pipeline(1, "a").starts_with("-TRYAGAIN") && host.is_served("a"));
+    assert!(host.incr_in_pipeline(1, "a").starts_with("-TRYAGAIN") && host.serves_key("a"));
 }
 
 #[test]
@@ -127,7 +131,7 @@ fn overlapping_locks_do_not_starve_a_slot_migration() {
     let (mut host, slot) = (TestHost::new(), Slot::of_key(b"a"));
     assert!(host.try_lock(1, &["{a}1"]) && host.machine.freeze_slot(slot).is_err());
     host.try_lock(2, &["{a}2"]);
-    host.step(other(), &Step::Release.of_claim(1));
+    host.call_slot(other_slot(), &Step::Release.of_claim(1));
     assert!(host.machine.freeze_slot(slot).is_ok());
     assert_eq!(host.machine.tables().slot_totals(slot).1, 0);
 }
@@ -136,18 +140,18 @@ fn overlapping_locks_do_not_starve_a_slot_migration() {
 fn unused_reservation_passes_to_the_next_watcher() {
     let mut host = TestHost::new();
     for (id, start_time) in [(b"1", [1; 8]), (b"2", [2; 8])] {
-        let watch = LockOp::Watch.encode(&[id, &start_time, &[9; 8], b"BLPOP", b"o", b"0"]);
-        assert!(host.step(other(), &watch).starts_with(WAITING_PREFIX));
+        let watch = LockOp::Wait.encode(&[id, &start_time, &[9; 8], b"BLPOP", b"o", b"0"]);
+        assert!(host.call_slot(other_slot(), &watch).starts_with(WAIT_REPLY_PREFIX));
     }
-    host.send_remote("RPUSH o x");
+    host.in_other_slot("RPUSH o x");
     let mut woken = Vec::new();
     for id in [b"1", b"2"] {
         woken.push(host.machine.take_wakeups());
-        assert!(!host.is_served("o"));
-        host.step(other(), &LockOp::Unwatch.encode(&[id]));
+        assert!(!host.serves_key("o"));
+        host.call_slot(other_slot(), &LockOp::CancelWait.encode(&[id]));
     }
     assert!(woken.iter().all(|it| it.len() == 1) && woken[0] != woken[1], "{woken:?}");
-    assert_eq!(host.send_remote("LLEN o"), ":1");
+    assert_eq!(host.in_other_slot("LLEN o"), ":1");
 }
 
 /// If each reader that stops waiting woke the others, one `XADD` would take time quadratic in the readers.
@@ -157,13 +161,14 @@ fn a_reader_that_leaves_wakes_no_other_again() {
     for id in ids {
         let read: [&[u8]; 6] = [b"XREAD", b"BLOCK", b"0", b"STREAMS", b"o", b"0"];
         let words = [&[&id[..], &[1; 8], &[9; 8]], &read[..]].concat();
-        assert!(host.step(other(), &LockOp::Watch.encode(&words)).starts_with(WAITING_PREFIX));
+        let reply = host.call_slot(other_slot(), &LockOp::Wait.encode(&words));
+        assert!(reply.starts_with(WAIT_REPLY_PREFIX));
     }
-    host.send_remote("XADD o 1-1 f v");
+    host.in_other_slot("XADD o 1-1 f v");
     assert_eq!(host.machine.take_wakeups().len(), ids.len());
     for id in ids {
-        host.step(other(), &LockOp::Unwatch.encode(&[id]));
+        host.call_slot(other_slot(), &LockOp::CancelWait.encode(&[id]));
         assert_eq!(host.machine.take_wakeups(), []);
     }
-    assert_eq!(host.send_remote("DEL o"), ":1");
+    assert_eq!(host.in_other_slot("DEL o"), ":1");
 }

@@ -4,7 +4,7 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_rdb::payload;
 
 use super::*;
-use crate::{Limits, Progress, SlotState};
+use crate::{Limits, SlotState, TimeSliceResult};
 
 impl TestHost {
     /// Like [`Self::assert_replies`], but expands the words `A` and `B` to long strings, in commands and replies.
@@ -35,7 +35,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
          XADD {t}x 1-1 f A => $3 1-1",
     );
     let earlier = source.export();
-    assert!(target.import_round(earlier.all_chunks(import_id)) < 5 * VALUE_MAX + 10_000);
+    assert!(target.import_slot_chunks(earlier.all_chunks(import_id)) < 5 * VALUE_MAX + 10_000);
     source.assert_long_replies(
         "LPUSH {t}l first => :4
          SREM {t}s A => :1
@@ -46,7 +46,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
     );
     let SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
     let round = source.export().changes_since(&earlier, import_id, state.next);
-    assert!(target.import_round(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
+    assert!(target.import_slot_chunks(round) < 2 * VALUE_MAX + 10_000, "a member and a value");
     target.machine.force_serve_slot(slot());
     for mut host in [source.clone_via_snapshot(), source.restored_from_backup(), target] {
         host.assert_long_replies(
@@ -63,7 +63,7 @@ fn long_elements_of_every_type_move_and_are_backed_up() {
 fn snapshot_keeps_a_partly_imported_long_element() {
     let (mut source, (mut target, import_id)) = (TestHost::new(), TestHost::with_import_started());
     source.assert_long_replies("RPUSH {t}l A => :1");
-    target.import_round(source.export().all_chunks(import_id));
+    target.import_slot_chunks(source.export().all_chunks(import_id));
     target.machine.force_serve_slot(slot());
     target.assert_long_replies("LPOP {t}l => $1048577 A\nEXISTS {t}l => :0");
 }
@@ -86,7 +86,7 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
     let mut host = TestHost::new();
     host.assert_long_replies("SET {t}s A => +OK\nRPUSH {t}l A => :1\nXADD {t}x 1-1 f A => $3 1-1");
     for key in ["{t}s", "{t}l", "{t}x"] {
-        let (_, reply) = host.machine.call(slot(), &call_of(["DUMP", key])).unwrap();
+        let (_, reply) = host.machine.run_read(slot(), &call_of(["DUMP", key])).unwrap();
         let dumped = reply[..reply.len() - 2].splitn(2, |&byte| byte == b'\n').nth(1).unwrap();
         assert!(key != "{t}s" || dumped == payload::dump_string(&vec![b'a'; VALUE_MAX + 1]));
         let restore = call_of([&b"RESTORE"[..], b"{t}copy", b"0", dumped, b"REPLACE"]);
@@ -94,7 +94,7 @@ fn long_values_survive_dump_and_restore_from_version_4_on() {
         let mut old = TestHost::at_version(ClusterVersion::THIRD);
         assert_eq!(old.apply(restore).status, Status::ValueTooLarge);
         assert_eq!(host.apply(restore).status, Status::Ok);
-        assert!(host.machine.call(slot(), &call_of(["DUMP", "{t}copy"])).unwrap().1 == reply);
+        assert!(host.machine.run_read(slot(), &call_of(["DUMP", "{t}copy"])).unwrap().1 == reply);
     }
 }
 
@@ -103,10 +103,8 @@ fn long_result_is_rejected_without_enough_memory() {
     let mut host = TestHost::with_limits(Limits { undo_bytes_max: 1 << 10, ..Limits::STANDARD });
     host.assert_long_replies("SETBIT {t}b 4294967295 1 => :0");
     let dumped = payload::dump_string(&vec![7; 40 << 20]);
-    for call in [
-        call_of(["BITOP", "NOT", "{t}c", "{t}b"]),
-        call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]),
-    ] {
+    let restore = call_of([&b"RESTORE"[..], b"{t}c", b"0", &dumped]);
+    for call in [call_of(["BITOP", "NOT", "{t}c", "{t}b"]), restore] {
         host.begin_entry_with_limit(|used| used);
         assert_eq!(host.apply_in_entry(None, call_op(&call)).status, Status::MemoryFull);
         assert!(sunstar_meter::used() < 3_000_000, "it is refused before it is made");
@@ -121,8 +119,8 @@ fn scanning_a_long_string_yields_between_time_slices() {
         host.machine.begin_time_slice();
         let call = encode(words);
         let (mut progress, mut slices) =
-            (host.machine.read_in_time_slices(move |it| it.call(slot(), &call)), 1);
-        while let Progress::Suspended(rest) = progress {
+            (host.machine.read_in_time_slices(move |it| it.run_read(slot(), &call)), 1);
+        while let TimeSliceResult::Suspended(rest) = progress {
             host.machine.begin_time_slice();
             (progress, slices) = (rest.resume(&mut host.machine), slices + 1);
         }

@@ -5,7 +5,7 @@ use sunstar_meter as meter;
 use sunstar_store::table::Name;
 
 use super::*;
-use crate::{PieceSummary, SlotContent, SlotExport};
+use crate::{SlotChunkSummary, SlotContent, SlotExport};
 
 const CHUNK_BYTES: usize = 100_000;
 
@@ -23,9 +23,9 @@ impl TestHost {
     }
 
     /// Imports one round of chunks, restarting from a snapshot after the first chunk. Returns the total bytes.
-    pub(super) fn import_round(&mut self, mut round: crate::SlotPieces) -> usize {
+    pub(super) fn import_slot_chunks(&mut self, mut round: crate::SlotChunkProducer) -> usize {
         let mut bytes = 0;
-        while let Some(chunk) = round.next_piece(CHUNK_BYTES) {
+        while let Some(chunk) = round.next_chunk(CHUNK_BYTES) {
             assert!(chunk.len() < CHUNK_BYTES + LONG_KEY_MAX + (65 << 10), "{}", chunk.len());
             self.machine.import_chunk(&chunk).unwrap();
             if bytes == 0 {
@@ -41,14 +41,14 @@ impl TestHost {
     pub(super) fn restored_from_backup(&self) -> Self {
         let (mut content, mut sum) = (SlotContent::new(slot()), 0_u64);
         let mut chunks = self.machine.backup_view().slot_chunks(slot(), None);
-        while let Some(chunk) = chunks.next_piece(CHUNK_BYTES) {
+        while let Some(chunk) = chunks.next_chunk(CHUNK_BYTES) {
             content.apply(&chunk).unwrap();
-            sum = sum.wrapping_add(PieceSummary::parse(&chunk).unwrap().written_entries_hash);
+            sum = sum.wrapping_add(SlotChunkSummary::parse(&chunk).unwrap().written_entries_hash);
         }
         assert_eq!(sum, self.export().content_hash());
         let (mut other, export) = (Self::new(), content.export_for_restore(5, None));
         let mut chunks = export.all_chunks(Index::ZERO);
-        while let Some(chunk) = chunks.next_piece(CHUNK_BYTES) {
+        while let Some(chunk) = chunks.next_chunk(CHUNK_BYTES) {
             let reply = other.load_chunk(&chunk);
             assert!(reply.starts_with("*3"), "{reply}");
         }
@@ -58,8 +58,8 @@ impl TestHost {
     }
 
     fn value(&self, key: &str) -> Vec<u8> {
-        let entry = self.machine.tables().live_entry(slot(), Name::of_key(key.as_bytes()));
-        entry.unwrap().text().unwrap().to_vec()
+        let entry = self.machine.tables().live_entry(slot(), Name::of_user_key(key.as_bytes()));
+        entry.unwrap().as_string().unwrap().to_vec()
     }
 
     fn measure_work(&mut self, words: &str) -> u64 {
@@ -122,7 +122,7 @@ fn commands_work_on_long_strings() {
     assert_eq!(host.call(&["SET", "{t}v", &value]), "+OK");
     assert!(host.clone_via_snapshot().send("GETDEL {t}v") == format!("$1048577 {value}"));
     host.machine
-        .get_all([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
+        .read_keys([&b"{t}v"[..]].into_iter(), |it| assert_eq!(it, Err(Status::ValueTooLarge)));
     let call = call_of(["APPEND", "{t}last", "x"]);
     assert_eq!(host.apply(call_op(&call)).status, Status::ValueTooLarge);
 }
@@ -155,13 +155,13 @@ fn migration_sends_a_long_string_once_despite_appends() {
     source.call(&["SET", "{t}log", &"x".repeat(3 << 20)]);
     source.call(&["SETBIT", &key, "99999999", "1"]);
     let mut earlier = source.export();
-    assert!(target.import_round(earlier.all_chunks(import_id)) < (3 << 20) + 100_000);
-    assert_eq!(target.machine.version(), ClusterVersion::FOURTH);
+    assert!(target.import_slot_chunks(earlier.all_chunks(import_id)) < (3 << 20) + 100_000);
+    assert_eq!(target.machine.cluster_version(), ClusterVersion::FOURTH);
     for change in ["APPEND {t}log more", "SETRANGE {t}log 70000 y", "EXPIRE {t}log 50"] {
         source.send(change);
         let crate::SlotState::Arriving(state) = target.machine.slot_state(slot()) else { panic!() };
         let round = source.export().changes_since(&earlier, import_id, state.next);
-        assert!(target.import_round(round) < 17_000, "{change}");
+        assert!(target.import_slot_chunks(round) < 17_000, "{change}");
         earlier = source.export();
     }
     assert!(target.value("{t}log") == source.value("{t}log"));
@@ -174,7 +174,7 @@ fn migration_sends_a_long_string_once_despite_appends() {
 fn a_group_of_version_3_loads_no_long_string() {
     let mut source = TestHost::new();
     source.send("SETBIT {t}a 99999999 1");
-    let chunk = source.export().all_chunks(Index::ZERO).next_piece(1).unwrap();
+    let chunk = source.export().all_chunks(Index::ZERO).next_chunk(1).unwrap();
     let reply = TestHost::at_version(ClusterVersion::THIRD).load_chunk(&chunk);
     assert_eq!(reply, "-ERR bad piece: it has format 4; this version reads formats 2 and 3");
 }

@@ -31,8 +31,8 @@ impl TestHost {
 }
 
 /// Wraps `call` in `TRY`, the first step of a cross-group transaction.
-fn wrap_try(call: Vec<u8>) -> Vec<u8> {
-    let transaction = Transaction { fence: NO_FENCE, ..transaction(1) };
+fn wrap_in_txn_try_step(call: Vec<u8>) -> Vec<u8> {
+    let transaction = Transaction { fence: NO_FENCE, ..new_cross_group_txn(1) };
     [Step::Try.of(&transaction), call_of([""]), call].concat()
 }
 
@@ -43,13 +43,14 @@ fn a_call_without_room_for_its_working_memory_is_refused() {
             "local p = string.rep('x', 2e6) for i = 1, {count} do redis.call({command}, p) end"
         ))
     };
+    let long_pattern = format!("{{t}}{}*", "k".repeat(50_000));
     for call in [
         script_call("return #redis.call('lrange', '{t}list', 0, -1)"),
         script_call("return #redis.call('dump', '{t}list')"),
         pages(8, "'publish', 'news'"),
-        wrap_try(pages(3, "'set', 'page' .. i")),
-        wrap_try(call_of(["RENAME", "{t}list", "o"])),
-        wrap_try(call_of(["SORT", "{t}ids", "BY", &format!("{{t}}{}*", "k".repeat(50_000))])),
+        wrap_in_txn_try_step(pages(3, "'set', 'page' .. i")),
+        wrap_in_txn_try_step(call_of(["RENAME", "{t}list", "o"])),
+        wrap_in_txn_try_step(call_of(["SORT", "{t}ids", "BY", &long_pattern])),
     ] {
         let (mut host, shown) =
             (host_with_list(ClusterVersion::NEWEST), format!("{:.200}", reply_text(&call)));
@@ -88,7 +89,7 @@ fn a_read_that_repeats_a_value_stops_at_the_share_of_its_group() {
     for (share, is_refused) in [(0, true), (100 << 20, false)] {
         host.machine.set_read_memory_limit(1 << 30, share);
         let (_, reply) =
-            host.machine.call_with_chunk_owner(Some([1; _]), slot(), &call).expect("served");
+            host.machine.call_with_chunked_replies(Some([1; _]), slot(), &call).expect("served");
         assert_eq!(reply.starts_with(b"-OOM"), is_refused);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-const RANDOM_SCRIPT_CALL: [&str; 6] = ["RUN", "", "", "", "return math.random(1e9)", "0"];
+const MATH_RANDOM_SCRIPT_CALL: [&str; 6] = ["RUN", "", "", "", "return math.random(1e9)", "0"];
 
 #[test]
 fn scripts_draw_different_numbers_although_time_and_index_advance_together() {
@@ -12,7 +12,7 @@ fn scripts_draw_different_numbers_although_time_and_index_advance_together() {
         let mut host = TestHost::at_version(version);
         let draw = |_| {
             host.now_ms = 1_024 + host.machine.applied().0.next().0;
-            host.call(&RANDOM_SCRIPT_CALL)
+            host.call(&MATH_RANDOM_SCRIPT_CALL)
         };
         (0..100).map(draw).collect::<BTreeSet<_>>().len()
     };
@@ -22,6 +22,6 @@ fn scripts_draw_different_numbers_although_time_and_index_advance_together() {
 
 #[test]
 fn two_groups_draw_different_numbers_at_one_time_and_index() {
-    let draw = |slot| TestHost::new().step(slot, &call_of(RANDOM_SCRIPT_CALL));
-    assert_ne!(draw(slot()), draw(cross::other()));
+    let draw = |slot| TestHost::new().call_slot(slot, &call_of(MATH_RANDOM_SCRIPT_CALL));
+    assert_ne!(draw(slot()), draw(cross::other_slot()));
 }

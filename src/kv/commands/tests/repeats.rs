@@ -17,7 +17,7 @@ fn hexpire(count: usize) -> String {
     format!("HEXPIRE {{t}}h 600 FIELDS {count}{}", " f".repeat(count))
 }
 
-fn host_with_large_field(version: ClusterVersion) -> TestHost {
+fn host_with_large_hash_field(version: ClusterVersion) -> TestHost {
     let mut host = TestHost::at_version(version);
     host.machine.set_limits(Limits { work_max: 8_000_000, undo_bytes_max: 0, ..Limits::STANDARD });
     host.call(&["HSET", "{t}h", "f", &"v".repeat(MIB / 2)]);
@@ -26,8 +26,8 @@ fn host_with_large_field(version: ClusterVersion) -> TestHost {
 
 /// The expected counts and hashes match release 0.1.3, which kept a copy of the field for each repetition.
 #[test]
-fn a_repeated_field_replays_as_it_ran_at_version_5() {
-    let (mut host, mut seen) = (host_with_large_field(ClusterVersion::FIFTH), Vec::new());
+fn a_repeated_hash_field_keeps_its_cluster_version_5_behaviour() {
+    let (mut host, mut seen) = (host_with_large_hash_field(ClusterVersion::FIFTH), Vec::new());
     let peak = peak_mib(|| {
         let status = host.apply_with_free_mib(8, &call_of(exec([encode(&hexpire(60))])));
         seen.push(format!("{status:?} {:?}", host.machine.take_needed_memory_bytes()));
@@ -49,14 +49,15 @@ fn a_repeated_field_replays_as_it_ran_at_version_5() {
 
 #[test]
 fn a_field_is_not_copied_once_the_work_is_used_up() {
-    let (mut host, before) = (host_with_large_field(ClusterVersion::FIFTH), Machine::work_done());
+    let (mut host, before) =
+        (host_with_large_hash_field(ClusterVersion::FIFTH), Machine::work_done());
     assert!(host.send(&hexpire(1_000)).starts_with("-ERR too much work"));
     assert!(Machine::work_done() - before < 40_000_000, "{}", Machine::work_done() - before);
 }
 
 #[test]
 fn repeated_hash_field_is_charged_once() {
-    let mut host = host_with_large_field(ClusterVersion::NEWEST);
+    let mut host = host_with_large_hash_field(ClusterVersion::NEWEST);
     assert_eq!(host.apply_with_free_mib(2, &call_of(exec([encode(&hexpire(1_000))]))), Status::Ok);
     let token = host.send("VERSION {t}h");
     host.assert_replies("HEXPIRE {t}h 600 FIELDS 3 f none f => *3 :1 :-2 :1");

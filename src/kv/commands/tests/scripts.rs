@@ -2,7 +2,7 @@
 
 use sunstar_base::sources;
 use sunstar_commands::grants::Grants;
-use sunstar_commands::{Command as Row, ScriptMode};
+use sunstar_commands::{BehaviorInScripts, Command as Row};
 
 use super::*;
 use crate::state::sources::script_sha1;
@@ -32,9 +32,8 @@ fn check_scan_and_limits(mut host: TestHost) {
     let heavy = "redis.call('setbit', 'bits', 8e6, 1)
         while true do redis.call('incr', 'n') redis.call('persist', 'bits') end";
     let flush = "redis.call('flushall') return redis.call('dbsize')";
-    for (source, start) in
-        [(scan, "*6 :320 :320 :320 *2 $1 1 $1 0"), (heavy, "-ERR"), (flush, ":0")]
-    {
+    let cases = [(scan, "*6 :320 :320 :320 *2 $1 1 $1 0"), (heavy, "-ERR"), (flush, ":0")];
+    for (source, start) in cases {
         let reply = host.eval(source);
         assert!(reply.starts_with(start), "{reply}");
         assert_eq!(replica.eval(source), reply);
@@ -75,7 +74,7 @@ fn scripts_of_eval_are_evicted_and_loaded_ones_are_not() {
 }
 
 #[test]
-fn a_script_exceeds_its_limits_once_per_entry() {
+fn a_script_that_exceeded_a_limit_is_not_rerun_in_the_same_log_entry() {
     let mut host = TestHost::at_version(ClusterVersion::THIRD);
     let greedy = script_call("redis.call('incr', 'n') string.rep('x', 1e9)");
     let other = script_call("return redis.call('get', 'n')");
@@ -103,7 +102,8 @@ fn callable_commands_match_the_command_table() {
         let reply = host.eval(&format!("return redis.pcall('{}'{arguments})", row.name));
         let found = (reply.contains("Unknown Redis command"), reply.contains("not allowed from"));
         let mode = row.in_scripts;
-        let expected = (mode == ScriptMode::UnknownCommand, mode == ScriptMode::NotAllowed);
+        let expected =
+            (mode == BehaviorInScripts::UnknownCommand, mode == BehaviorInScripts::NotAllowed);
         assert_eq!(found, expected, "{row:?}: {reply}");
     }
 }
@@ -124,7 +124,7 @@ fn run_by_hash(host: &mut TestHost, source: &str, included: &str) -> Option<Stri
 }
 
 #[test]
-fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
+fn newest_script_sources_stay_cached_and_survive_a_snapshot() {
     let mut host = TestHost::new();
     let sources: Vec<_> = (0..9).map(|n| format!("return {n} --{}", " ".repeat(500_000))).collect();
     assert_eq!(run_by_hash(&mut host, &sources[0], ""), None);
@@ -147,11 +147,8 @@ fn a_group_keeps_the_newest_sources_also_in_its_snapshots() {
 fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
     let (mut host, source) = (TestHost::new(), "return redis.call('del', '{t}n')");
     host.send("SET {t}n 1");
-    let calls = [
-        call_by_hash("RUN", source, ""),
-        call_of(["DEL", "{t}n"]),
-        call_by_hash("RUN", source, source),
-    ];
+    let delete = call_of(["DEL", "{t}n"]);
+    let calls = [call_by_hash("RUN", source, ""), delete, call_by_hash("RUN", source, source)];
     // The repeated frame simulates a late duplicate. Memory is full throughout.
     for (first, calls, status) in [
         (10, &calls[..], Status::WindowExceeded),
@@ -160,7 +157,7 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
         (30, &calls[..], Status::Ok),
     ] {
         let (index, ..) = host.machine.begin_next_entry(WallTime(0)).applied();
-        host.machine.set_limit(SizeLimit { bytes_max: 0, is_hard: true });
+        host.machine.set_size_limit(SizeLimit::hard(0));
         let mut batch = host.machine.begin_batch(host.session, Sequence(1)).unwrap();
         for (sequence, call) in (first..).zip(calls) {
             assert_eq!(batch.apply_op(0, sequence, call_op(call)).status, status);
@@ -173,7 +170,7 @@ fn a_call_that_misses_its_source_is_put_off_for_good_with_those_behind_it() {
 fn source_cached_by_a_read_is_visible_only_to_reads() {
     let (mut host, source) = (TestHost::new(), "return 7");
     let read = |host: &TestHost, included| {
-        host.machine.call(slot(), &call_by_hash("RUN_RO", source, included))
+        host.machine.run_read(slot(), &call_by_hash("RUN_RO", source, included))
     };
     let (hash, seven) = (host.machine.state_hash(), Ok((Status::Ok, b":7\r\n".to_vec())));
     assert_eq!(read(&host, ""), Ok((Status::WindowExceeded, Vec::new())));
@@ -197,7 +194,7 @@ fn version_3_has_no_source_hashes_or_garbage_collection() {
 fn script_work_limit_grows_only_while_it_removes_data() {
     let mut host = TestHost::new();
     host.eval("for i = 1, 30000 do redis.call('rpush', 'ids', i) end");
-    // Each pop adds 8,000 instructions to the standard limit of 400 million, and 160 to this smaller limit.
+    // Each pop raises the script's instruction limit by 1/50,000: by 8,000 for the standard 400 million, by 160 here.
     host.machine.set_limits(Limits { work_max: 8_000_000, ..Limits::STANDARD });
     let each = |command| format!("for i = 1, 30000 do redis.call({command}) end");
     let (look, drain) = (each("'lindex', 'ids', 0"), each("'lpop', 'ids'"));
@@ -216,7 +213,7 @@ fn the_clock_counts_instructions_from_version_5_on() {
     let old = TestHost::at_version(ClusterVersion::FOURTH).eval(wait);
     assert!(old.contains("nonexistent global variable 'os'"), "{old}");
 
-    // Removing keys raises the work limit, which must not set `os.clock` back.
+    // `os.clock` measures a script's work. The extra work budget earned by deleting keys must not change it.
     host.eval("for i = 1, 500 do redis.call('set', i, i) end");
     let drain = "for i = 1, 500 do redis.call('del', i) end return os.clock() * 1e9";
     assert_eq!(host.eval(drain), TestHost::new().eval(drain));

@@ -5,14 +5,14 @@ use sunstar_txn::{Answer as Told, Step};
 
 use super::*;
 
-fn stake(key: &str) -> LockedKey {
+fn locked_key_of(key: &str) -> LockedKey {
     LockedKey::of_key(Slot::of_key(key.as_bytes()), key.as_bytes())
 }
 
 impl TestHost {
     /// Locks `keys` for pipeline `nonce`, and returns the keys that could not be locked.
     fn lock_keys(&mut self, nonce: u64, keys: &[&str]) -> Vec<LockedKey> {
-        let mut locked_keys: Vec<_> = keys.iter().map(|key| stake(key)).collect();
+        let mut locked_keys: Vec<_> = keys.iter().map(|key| locked_key_of(key)).collect();
         locked_keys.sort_unstable();
         let call = [Step::Claim.of_claim(nonce), call_of([bytes_of(&locked_keys)])].concat();
         let reply = self.apply(call_op(&call)).reply.unwrap();
@@ -22,12 +22,12 @@ impl TestHost {
 
     pub(super) fn incr_in_pipeline(&mut self, nonce: u64, key: &str) -> String {
         let call = [Step::Within.of_claim(nonce), call_of(["INCR", key])].concat();
-        let answer = self.apply(Operation::Call { slot: stake(key).slot(), call: &call });
+        let answer = self.apply(Operation::Call { slot: locked_key_of(key).slot(), call: &call });
         self.check_invariants();
         reply_text(&answer.reply.unwrap())
     }
 
-    pub(super) fn is_served(&mut self, key: &str) -> bool {
+    pub(super) fn serves_key(&mut self, key: &str) -> bool {
         let is_read = self.machine.get(key.as_bytes()).is_ok();
         let compare = Operation::Compare { key: key.as_bytes(), expected: None };
         assert_eq!(self.apply(compare).status != Status::WrongSlot, is_read);
@@ -40,14 +40,14 @@ fn slot_lock_admits_only_its_own_pipeline_across_snapshots() {
     let mut host = TestHost::at_version(ClusterVersion::FOURTH);
     assert_eq!(host.lock_keys(1, &["a", "b"]), []);
     let mut host = host.clone_via_snapshot();
-    assert_eq!(host.lock_keys(2, &["b", "c"]), [stake("b")]);
-    assert!(!host.is_served("a") && !host.is_served("{a}other") && host.is_served("d"));
+    assert_eq!(host.lock_keys(2, &["b", "c"]), [locked_key_of("b")]);
+    assert!(!host.serves_key("a") && !host.serves_key("{a}other") && host.serves_key("d"));
     assert_eq!(host.incr_in_pipeline(1, "a"), ":1");
-    assert!(!host.is_served("a") && host.incr_in_pipeline(2, "a").starts_with("-TRYAGAIN"));
+    assert!(!host.serves_key("a") && host.incr_in_pipeline(2, "a").starts_with("-TRYAGAIN"));
     for nonce in [1, 2] {
         host.apply(call_op(&Step::Release.of_claim(nonce)));
     }
-    assert!(host.is_served("a") && host.is_served("c"));
+    assert!(host.serves_key("a") && host.serves_key("c"));
     assert_eq!(host.machine.next_expiry(), None);
 }
 
@@ -60,7 +60,7 @@ fn slot_lock_expires_only_when_unused() {
         assert_eq!(host.incr_in_pipeline(1, "a"), format!(":{count}"));
     }
     host.now_ms += 2_000;
-    assert!(host.incr_in_pipeline(1, "a").starts_with("-TRYAGAIN") && host.is_served("a"));
+    assert!(host.incr_in_pipeline(1, "a").starts_with("-TRYAGAIN") && host.serves_key("a"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use sunstar_commands::grants::Grants;
 
 use super::*;
 
-const STAGING_OWNER: Owner = [5; 8];
+const UPLOAD_OWNER_ID: Owner = [5; 8];
 
 fn random_bytes(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
@@ -21,18 +21,22 @@ fn bulk(value: &[u8]) -> Vec<u8> {
 
 impl TestHost {
     /// Applies a call with chunked replies enabled, in a log entry that limits the state to `bytes_max`.
-    fn call_chunked_within(&mut self, bytes_max: u64, call: &[u8]) -> Result<Vec<u8>, Status> {
+    fn call_chunked_with_size_limit(
+        &mut self,
+        bytes_max: u64,
+        call: &[u8],
+    ) -> Result<Vec<u8>, Status> {
         self.begin_entry_with_limit(|_| bytes_max);
-        let answer = self.apply_in_entry(Some(STAGING_OWNER), call_op(call));
+        let answer = self.apply_in_entry(Some(UPLOAD_OWNER_ID), call_op(call));
         answer.reply.map(|reply| reply.to_vec()).ok_or(answer.status)
     }
 
     fn call_chunked(&mut self, call: &[u8]) -> Vec<u8> {
-        self.call_chunked_within(u64::MAX, call).unwrap()
+        self.call_chunked_with_size_limit(u64::MAX, call).unwrap()
     }
 
     fn read_chunked(&self, call: &[u8]) -> Vec<u8> {
-        self.machine.call_with_chunk_owner(Some(STAGING_OWNER), slot(), call).unwrap().1
+        self.machine.call_with_chunked_replies(Some(UPLOAD_OWNER_ID), slot(), call).unwrap().1
     }
 
     fn upload_in_chunks(&mut self, body: &[u8]) -> Token {
@@ -50,7 +54,7 @@ impl TestHost {
         self.call_chunked(&Stage::Run(&token, Envelope { grants, ..Envelope::default() }).to_call())
     }
 
-    fn fetch(&self, reply: &[u8]) -> Vec<u8> {
+    fn fetch_reply(&self, reply: &[u8]) -> Vec<u8> {
         let (handle, mut all) = (Handle::read(reply).unwrap(), Vec::new());
         while (all.len() as u64) < handle.length {
             let chunk =
@@ -71,7 +75,7 @@ fn a_staged_call_runs_once_also_after_a_restart() {
     assert_eq!(host.call_chunked(&run), format!(":{}\r\n", value.len()).into_bytes());
     assert_eq!(host.call_chunked(&run), GONE);
     assert_eq!(host.call_chunked(&Stage::Put(&token, 0, b"late").to_call()), GONE);
-    assert!(host.fetch(&host.read_chunked(&call_of(["GET", "{t}k"]))) == bulk(&value));
+    assert!(host.fetch_reply(&host.read_chunked(&call_of(["GET", "{t}k"]))) == bulk(&value));
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn abandoned_chunks_expire_and_do_not_count_as_keys() {
     let token = host.upload_in_chunks(&random_bytes(2 * VALUE_MAX));
     host.send("FLUSHSLOT");
     assert!(host.machine.tables().memory() > 2 * VALUE_MAX as u64);
-    assert_eq!((host.machine.key_count(), host.machine.once_record_count()), (0, 0));
+    assert_eq!((host.machine.key_count(), host.machine.exactly_once_record_count()), (0, 0));
     host.now_ms += 61_000;
     assert_eq!(host.call_chunked(&Stage::Run(&token, Envelope::default()).to_call()), GONE);
     assert_eq!(host.machine.tables().memory(), before);
@@ -127,14 +131,14 @@ fn abandoned_chunks_expire_and_do_not_count_as_keys() {
 fn upload_without_enough_memory_is_rejected_at_open() {
     let mut host = TestHost::new();
     let open = |length: usize| Stage::Open(length as u64).to_call();
-    assert_eq!(host.call_chunked_within(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
+    assert_eq!(host.call_chunked_with_size_limit(8 << 20, &open(9 << 20)), Err(Status::MemoryFull));
     let too_long = open(LONG_CALL_MAX + 1);
-    assert_eq!(host.call_chunked_within(u64::MAX, &too_long), Err(Status::ValueTooLarge));
-    // Uploaded chunks may use reserved memory beyond the limit, but the value that the command stores may not.
+    assert_eq!(host.call_chunked_with_size_limit(u64::MAX, &too_long), Err(Status::ValueTooLarge));
+    // The upload may exceed the memory limit by using the reserve, but running the `SET` must stay within it.
     let token = host.upload_in_chunks(&call_of([&b"SET"[..], b"{t}k", &random_bytes(100_000)]));
     let run = Stage::Run(&token, Envelope::default()).to_call();
-    assert_eq!(host.call_chunked_within(50_000, &run), Err(Status::MemoryFull));
-    assert_eq!(host.call_chunked_within(200_000, &run).unwrap(), b"+OK\r\n");
+    assert_eq!(host.call_chunked_with_size_limit(50_000, &run), Err(Status::MemoryFull));
+    assert_eq!(host.call_chunked_with_size_limit(200_000, &run).unwrap(), b"+OK\r\n");
 }
 
 #[test]
@@ -144,9 +148,9 @@ fn the_long_reply_to_a_write_is_part_of_the_state() {
     let take = call_of(["GETDEL", "{t}k"]);
     let refused = host.apply(call_op(&take)).reply.unwrap();
     assert!(refused.starts_with(b"-ERR the reply would exceed"), "a client that takes none");
-    let reply = host.call_chunked_within(host.machine.bytes(), &take).unwrap();
+    let reply = host.call_chunked_with_size_limit(host.machine.bytes(), &take).unwrap();
     host.machine = host.machine.clone_via_snapshot(1 << 16);
-    assert!(host.fetch(&reply) == bulk(&value));
+    assert!(host.fetch_reply(&reply) == bulk(&value));
     host.call_chunked(&Stage::Drop(&Handle::read(&reply).unwrap().token).to_call());
     assert_eq!(host.machine.tables().entry_count(), 0);
 }
@@ -162,7 +166,7 @@ fn the_long_reply_to_a_read_is_what_was_there_then() {
     assert_eq!(host.machine.state_hash(), hash);
     host.send("DEL {t}log");
     let expected = [&b"*10000\r\n"[..], &bulk(&line).repeat(10_000)].concat();
-    assert!(host.fetch(&replies[0]) == expected && host.fetch(&replies[1]) == expected);
+    assert!(host.fetch_reply(&replies[0]) == expected && host.fetch_reply(&replies[1]) == expected);
     host.now_ms += 31_000;
     host.send("DEL {t}log");
     let get = Stage::Get(&Handle::read(&replies[2]).unwrap().token, 0, 1).to_call();
@@ -182,7 +186,7 @@ fn long_pop_reply_is_chunked_or_pushed_back_for_old_clients() {
     assert!(refused.starts_with(b"-ERR the reply would exceed"));
     assert_eq!(host.send("LLEN {t}q"), ":3");
     let reply = host.call_chunked(&step("START"));
-    assert!(host.fetch(&reply).ends_with(&bulk(&value).repeat(3)));
+    assert!(host.fetch_reply(&reply).ends_with(&bulk(&value).repeat(3)));
 }
 
 #[test]
@@ -206,7 +210,7 @@ fn operations_happen_all_or_not_at_all() {
 }
 
 #[test]
-fn staged_call_is_checked_against_its_permissions() {
+fn command_uploaded_in_chunks_is_checked_against_acl_permissions() {
     let (mut host, mut grants) = (TestHost::new(), call_of(["alice"]));
     let allowed = ["set", "exec"].map(str::to_owned);
     Grants::push_selector(&mut grants, &allowed, &vec![String::new(); 3], &[b"~{t}own*".to_vec()]);
@@ -229,7 +233,7 @@ fn staged_call_is_checked_against_its_permissions() {
 
 /// If a call uploaded in chunks could run another such call, a client could overflow every replica's stack.
 #[test]
-fn a_staged_call_cannot_run_another() {
+fn a_command_uploaded_in_chunks_cannot_run_another_uploaded_command() {
     for head in [&[][..], &["SOURCES", ""], &["SOURCES", "", "SOURCES", ""], &["ACROSS"]] {
         let mut host = TestHost::new();
         let token = host.upload_in_chunks(&call_of(["SET", "{t}k", "v"]));
@@ -241,7 +245,7 @@ fn a_staged_call_cannot_run_another() {
 }
 
 #[test]
-fn version_3_rejects_stage_and_operations() {
+fn cluster_version_3_rejects_chunked_transfer_commands() {
     let mut host = TestHost::at_version(ClusterVersion::THIRD);
     for call in [Stage::Open(1).to_call(), call_of(["OPERATIONS"])] {
         assert!(host.call_chunked(&call).starts_with(b"-ERR unknown command"));
@@ -252,7 +256,7 @@ fn version_3_rejects_stage_and_operations() {
 }
 
 #[test]
-fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
+fn stream_is_read_in_full_even_if_its_reply_far_exceeds_its_stored_size() {
     let mut host = TestHost::at_version(ClusterVersion::SIXTH);
     let fill = "for i = 1, 40000 do redis.call('xadd', '{t}s', '*', ARGV[1], 1) end";
     assert_eq!(host.call(&["RUN", "", "", "", fill, "0", &"n".repeat(2_000)]), "_");
@@ -263,7 +267,7 @@ fn a_stream_whose_shared_names_unpack_to_many_times_the_state_is_read_whole() {
     assert!(host.read_chunked(&range).starts_with(b"-OOM"), "memory still bounds the reply");
     host.machine.set_read_memory_limit(100 << 20, 1 << 20);
     assert!(is_whole(host.read_chunked(&range)));
-    host.machine.divide_read_memory(16);
+    host.machine.split_read_budget_by_groups(16);
     assert!(host.read_chunked(&range).starts_with(b"-OOM"), "other groups may unpack as much");
 
     let reply = host.call_chunked(&dump);

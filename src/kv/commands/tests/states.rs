@@ -24,17 +24,18 @@ use sunstar_commands::{Categories, Command, CommandTip, Flags, Id};
 use sunstar_generator::{GeneratedCommand, KEYS_MAX, state_machine_commands};
 use sunstar_store::encoding::content_hash;
 
+use self::InjectedFault::LowResourceLimit;
 use self::gateway::{CommandForm, Request, Route};
 use self::groups::{
-    AccessFault, KEY_ACCESS_FAULTS, KeySetup, ResourceLimit, TestGroups, ValuesByKey,
+    KEY_ACCESS_FAULTS, KeySetup, KeyUnavailableReason, ResourceLimit, TestGroups, ValuesByKey,
 };
 
 /// The number of random attempts within which valid arguments must be found for each command.
 const SAMPLE_ATTEMPTS_MAX: usize = 200;
 
-type KeyStates = [KeySetup; KEYS_MAX];
+type InitialKeyStates = [KeySetup; KEYS_MAX];
 
-const ALL_POPULATED: KeyStates = [KeySetup::Populated; KEYS_MAX];
+const ALL_KEYS_POPULATED: InitialKeyStates = [KeySetup::Populated; KEYS_MAX];
 
 #[test]
 fn standalone_commands_handle_every_key_state() {
@@ -52,22 +53,23 @@ fn commands_in_scripts_handle_every_key_state() {
 }
 
 #[test]
-fn commands_under_once_handle_every_key_state() {
-    check_all_commands(CommandForm::Once);
+fn exactly_once_commands_handle_every_key_state() {
+    check_all_commands(CommandForm::ExactlyOnce);
 }
 
-/// The result must match a single group's, whether a call is prepared, run at commit, or run at the gateway.
+/// A cross-group transaction must give the same result as in one group, whichever way it is executed.
 #[test]
 fn per_group_transactions_match_a_single_group() {
     let compare = |request: &Request, random: &mut Rng| {
-        let fault_free = key_states(request, random).into_iter().filter(|it| it.1.is_none());
-        for (setups, _) in fault_free.chain([(ALL_POPULATED, None)]) {
+        let fault_free =
+            key_setups_to_test(request, random).into_iter().filter(|it| it.1.is_none());
+        for (setups, _) in fault_free.chain([(ALL_KEYS_POPULATED, None)]) {
             let is_colocated = random.u8(..3) == 0;
             let _named = PrintOnPanic((setups, is_colocated));
-            let mut groups = request.set_up_groups(Route::Direct, setups);
+            let mut groups = request.set_up_groups(Route::OneGroup, setups);
             groups.advance_clock();
             let call = request.encode_call(&groups, 0);
-            let reply = trial_runs::run_in_groups_first(&mut groups, call, is_colocated)
+            let reply = trial_runs::try_in_groups_then_gateway(&mut groups, call, is_colocated)
                 .expect("nothing is in its way");
             let seen = setups
                 .map(|setup| if setup == KeySetup::Expired { KeySetup::Absent } else { setup });
@@ -82,15 +84,15 @@ fn per_group_transactions_match_a_single_group() {
 #[derive(Clone, Copy, Debug)]
 enum InjectedFault {
     /// A lock or migration that blocks access to the slot of the key with this index.
-    BlockedKey(usize, AccessFault),
-    LowLimit(ResourceLimit),
+    BlockedKey(usize, KeyUnavailableReason),
+    LowResourceLimit(ResourceLimit),
 }
 
 /// A command's reply and resulting keys, without the parts that may legitimately vary.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
     reply: Vec<String>,
-    keys: ValuesByKey,
+    values_by_key: ValuesByKey,
 }
 
 struct PrintOnPanic<T: Debug>(T);
@@ -119,7 +121,8 @@ fn for_each_command(form: CommandForm, test: fn(&Request, &mut Rng), wanted: fn(
     assert!(state_machine_commands().any(is_named), "SUNSTAR_STATES_ONLY names no command on keys");
     for seed in seeds_from_env() {
         let commands = state_machine_commands();
-        for row in commands.filter(|row| wanted(row) && is_named(row) && form.supports(row)) {
+        for row in commands.filter(|row| wanted(row) && is_named(row) && form.supports_command(row))
+        {
             let trial = || {
                 // The seed depends on the command's name, so adding a command does not change the other commands' cases.
                 let case_seed = content_hash::of_bytes(seed, format!("{row:?}{form:?}").as_bytes());
@@ -144,44 +147,46 @@ fn random_valid_command(row: &'static Command, random: &mut Rng) -> GeneratedCom
     for _ in 0..SAMPLE_ATTEMPTS_MAX {
         let sample = GeneratedCommand::random(row, &groups::key_names(), random);
         let _named = PrintOnPanic(sample.words.clone());
-        let form =
-            if CommandForm::Plain.supports(row) { CommandForm::Plain } else { CommandForm::Script };
+        let runs_alone = CommandForm::Plain.supports_command(row);
+        let form = if runs_alone { CommandForm::Plain } else { CommandForm::Script };
         let request = Request::new(sample, form, random);
-        let mut groups = request.set_up_groups(Route::Direct, ALL_POPULATED);
-        let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
+        let mut groups = request.set_up_groups(Route::OneGroup, ALL_KEYS_POPULATED);
+        let reply = request.send(&mut groups, Route::OneGroup).expect("nothing is in its way");
         // As in Redis without an LFU policy, `OBJECT FREQ` always fails.
         if !request.is_error(&reply) || row.id == Id::OBJECT_FREQ {
-            return request.sample;
+            return request.generated;
         }
-        error = format!("{:?}: {}", request.sample.words, super::reply_text(&reply));
+        error = format!("{:?}: {}", request.generated.words, super::reply_text(&reply));
     }
     panic!("{row:?} never succeeds: give it values in generator/values.rs. {error}");
 }
 
 fn check_all_key_states(request: &Request, random: &mut Rng) {
     let mut known = BTreeMap::new();
-    let mut run_case = |route, setups: KeyStates, fault| {
+    let mut run_case = |route, setups: InitialKeyStates, fault| {
         let _named = PrintOnPanic((route, setups, fault));
         let seen =
             setups.map(|setup| if setup == KeySetup::Expired { KeySetup::Absent } else { setup });
         let expected = known.entry(seen).or_insert_with(|| run_without_fault(request, seen));
         assert_eq!(run_with_fault(request, route, setups, fault, expected), *expected);
     };
-    let (states, mut routes) = (key_states(request, random), request.routes());
-    if is_keyspace_wide(request.sample.command) {
-        // Keyspace-wide commands are slow because they visit all slots, so test each key state by only one route.
-        run_case(Route::SlotRanges, ALL_POPULATED, None);
+    let (states, mut routes) = (key_setups_to_test(request, random), request.routes());
+    if is_keyspace_wide(request.generated.command) {
+        // Keyspace-wide commands visit all slots, which is slow, so test each key state on only one execution path.
+        run_case(Route::TxnLockingSlotRanges, ALL_KEYS_POPULATED, None);
         for (setups, fault) in states {
-            let is_short =
-                matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::Instructions(_))));
-            let route =
-                if is_short { Route::SlotRanges } else { routes[random.usize(..routes.len())] };
+            let route = match fault {
+                Some(LowResourceLimit(ResourceLimit::Instructions(_))) => {
+                    Route::TxnLockingSlotRanges
+                }
+                _ => routes[random.usize(..routes.len())],
+            };
             run_case(route, setups, fault);
         }
         return;
     }
     for &route in &routes[1..] {
-        run_case(route, ALL_POPULATED, None);
+        run_case(route, ALL_KEYS_POPULATED, None);
     }
     for (setups, fault) in states {
         random.shuffle(&mut routes[1..]);
@@ -191,42 +196,44 @@ fn check_all_key_states(request: &Request, random: &mut Rng) {
     }
 }
 
-fn key_states(request: &Request, random: &mut Rng) -> Vec<(KeyStates, Option<InjectedFault>)> {
-    const UNUSABLE_STATES: [KeySetup; 3] =
+fn key_setups_to_test(
+    request: &Request,
+    random: &mut Rng,
+) -> Vec<(InitialKeyStates, Option<InjectedFault>)> {
+    const MISSING_OR_WRONG_TYPE_KEYS: [KeySetup; 3] =
         [KeySetup::Absent, KeySetup::Expired, KeySetup::OtherType];
-    let command = request.sample.command;
-    // Keyspace-wide commands treat all keys the same, so varying one key is enough.
+    let command = request.generated.command;
+    // Commands like `KEYS` treat all keys alike, so it is enough to test each state on one random key.
     let one = random.usize(..KEYS_MAX);
     let keys = if is_keyspace_wide(command) { one..one + 1 } else { 0..request.key_count() };
     let with =
         |key, setup| std::array::from_fn(|at| if at == key { setup } else { KeySetup::Populated });
     let mut states = vec![([KeySetup::Absent; KEYS_MAX], None)];
-    let mut faults = ResourceLimit::random_variants(random).map(InjectedFault::LowLimit).to_vec();
+    let mut faults = ResourceLimit::random_variants(random).map(LowResourceLimit).to_vec();
     for key in keys.clone() {
-        states.extend(UNUSABLE_STATES.map(|setup| (with(key, setup), None)));
+        states.extend(MISSING_OR_WRONG_TYPE_KEYS.map(|setup| (with(key, setup), None)));
         faults.extend(KEY_ACCESS_FAULTS.map(|fault| InjectedFault::BlockedKey(key, fault)));
     }
     for fault in faults {
-        let setup = UNUSABLE_STATES.get(random.usize(..9)).copied().unwrap_or(KeySetup::Populated);
+        let unusable = MISSING_OR_WRONG_TYPE_KEYS.get(random.usize(..9));
+        let setup = unusable.copied().unwrap_or(KeySetup::Populated);
         states.push((with(random.usize(keys.clone()), setup), Some(fault)));
     }
     states.retain(|(setups, fault)| match command.id {
         // As in Redis, `DBSIZE` counts keys that have expired but are not removed yet.
         Id::DBSIZE => !setups.contains(&KeySetup::Expired),
         // As in Redis, a bit offset beyond the string size limit is an ordinary error, which rolls back no other command.
-        Id::Bitmap(_) => {
-            !matches!(fault, Some(InjectedFault::LowLimit(ResourceLimit::StringBytes(_))))
-        }
+        Id::Bitmap(_) => !matches!(fault, Some(LowResourceLimit(ResourceLimit::StringBytes(_)))),
         _ => true,
     });
     states
 }
 
-fn run_without_fault(request: &Request, setups: KeyStates) -> Outcome {
-    let mut groups = request.set_up_groups(Route::Direct, setups);
+fn run_without_fault(request: &Request, setups: InitialKeyStates) -> Outcome {
+    let mut groups = request.set_up_groups(Route::OneGroup, setups);
     let before = groups.existing_test_keys();
-    let reply = request.send(&mut groups, Route::Direct).expect("nothing is in its way");
-    if request.is_error(&reply) || request.sample.command.is_read() {
+    let reply = request.send(&mut groups, Route::OneGroup).expect("nothing is in its way");
+    if request.is_error(&reply) || request.generated.command.is_read() {
         assert_eq!(groups.existing_test_keys(), before, "an error or a read has changed a key");
     }
     Outcome::new(request, &reply, &groups)
@@ -235,7 +242,7 @@ fn run_without_fault(request: &Request, setups: KeyStates) -> Outcome {
 fn run_with_fault(
     request: &Request,
     route: Route,
-    setups: KeyStates,
+    setups: InitialKeyStates,
     fault: Option<InjectedFault>,
     expected: &Outcome,
 ) -> Outcome {
@@ -253,12 +260,13 @@ fn run_with_fault(
         assert!(fault.is_some(), "it is refused without a cause");
         assert_eq!(groups.slot_hashes(), before, "a refusal has changed something");
     } else if let Some(InjectedFault::BlockedKey(key, access_fault)) = fault {
-        // A cross-group command may succeed despite the blocked key, because it requests only the keys that it needs.
+        // A multi-key command across groups may succeed anyway, because it may never need the inaccessible key.
         let may_pass = route.crosses_groups() && request.key_count() > 1;
-        if matches!(access_fault, AccessFault::Locked | AccessFault::PipelineLock) {
+        if matches!(access_fault, KeyUnavailableReason::Locked | KeyUnavailableReason::PipelineLock)
+        {
             let name = (groups::KEYS[key].to_owned(), 0);
             let has_no_keys =
-                request.sample.key_count == 0 && !is_keyspace_wide(request.sample.command);
+                request.generated.key_count == 0 && !is_keyspace_wide(request.generated.command);
             assert!(may_pass || has_no_keys, "it has used a key that is locked");
             let keys = groups.keys();
             assert_eq!(keys.get(&name), keys_before.get(&name), "a locked key has changed");
@@ -270,7 +278,7 @@ fn run_with_fault(
     }
     groups.clear_faults();
     let reply = reply.or_else(|| request.send(&mut groups, route)).expect("it stays refused");
-    if request.form == CommandForm::Once {
+    if request.form == CommandForm::ExactlyOnce {
         let again = request.send(&mut groups, route).expect("a repeat is refused");
         assert_eq!(normalize(request, &again), normalize(request, &reply), "of a repeat");
     }
@@ -280,8 +288,8 @@ fn run_with_fault(
 impl InjectedFault {
     fn inject(self, groups: &mut TestGroups) {
         match self {
-            Self::BlockedKey(key, access_fault) => groups.block_key(key, access_fault),
-            Self::LowLimit(limit) => groups.resource_limit = Some(limit),
+            Self::BlockedKey(key, access_fault) => groups.make_key_inaccessible(key, access_fault),
+            Self::LowResourceLimit(limit) => groups.resource_limit = Some(limit),
         }
     }
 }
@@ -289,19 +297,19 @@ impl InjectedFault {
 impl Outcome {
     fn new(request: &Request, reply: &[u8], groups: &TestGroups) -> Self {
         groups.check_quiescent();
-        let mut keys = groups.keys();
-        if request.sample.has_random_result() && !request.sample.command.is_read() {
-            for value in keys.values_mut() {
+        let mut values_by_key = groups.keys();
+        if request.generated.has_random_result() && !request.generated.command.is_read() {
+            for value in values_by_key.values_mut() {
                 value.dump.clear();
             }
         }
-        Self { reply: normalize(request, reply), keys }
+        Self { reply: normalize(request, reply), values_by_key }
     }
 }
 
 /// Splits a reply into lines, dropping whatever may differ between two correct replies.
 fn normalize(request: &Request, reply: &[u8]) -> Vec<String> {
-    let (command, mut resp3) = (request.sample.command, Vec::new());
+    let (command, mut resp3) = (request.generated.command, Vec::new());
     convert(reply, Protocol::Resp3, &mut resp3).expect("one whole reply");
     // Compare blocking commands in RESP3, because RESP2 has different nulls for a timeout and a non-blocking attempt.
     let text = String::from_utf8_lossy(if command.has(Flags::BLOCKING) { &resp3 } else { reply });
@@ -309,7 +317,7 @@ fn normalize(request: &Request, reply: &[u8]) -> Vec<String> {
     if command.id == Id::SCAN {
         // The size of a `SCAN` page depends on how the slots are split into ranges.
         lines.truncate(1);
-    } else if request.sample.has_random_result() && !request.is_error(reply) {
+    } else if request.generated.has_random_result() && !request.is_error(reply) {
         lines.fill(String::new());
     } else if command.tips.contains(&CommandTip("nondeterministic_output_order")) {
         lines.sort();

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use sunstar_store::effects::PubSubEvent;
-use sunstar_store::transfer::Piece;
+use sunstar_store::transfer::SlotChunk;
 
 use super::*;
 
@@ -149,7 +149,7 @@ fn version_6_replies_state_and_work_costs_are_unchanged() {
 #[test]
 fn only_chunks_with_new_encodings_require_version_6() {
     let version_of =
-        |host: &TestHost| Piece::parse(&host.backup_chunk()).unwrap().min_cluster_version();
+        |host: &TestHost| SlotChunk::parse(&host.backup_chunk()).unwrap().min_cluster_version();
     for command in ["XADD {t}s * f v", "XGROUP CREATE {t}s new $", "XAUTOCLAIM {t}s g0 c 0 -"] {
         let mut host = host_with_mixed_stream(false);
         host.machine.raise_cluster_version(ClusterVersion::SIXTH);
@@ -160,7 +160,7 @@ fn only_chunks_with_new_encodings_require_version_6() {
 }
 
 #[test]
-fn mixed_entries_survive_payloads_copies_and_backups() {
+fn stream_with_mixed_encodings_survives_dump_copy_and_backup() {
     let (mut host, expected) =
         (host_with_mixed_stream(true), host_with_mixed_stream(false).send(XINFO_FULL));
     let chunk = host.backup_chunk();

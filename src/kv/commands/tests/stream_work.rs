@@ -16,7 +16,7 @@ fn assert_work_scales(make: fn(usize) -> TestHost, commands: &[&str]) {
 }
 
 /// Runs `command` with `#` replaced by each number from 1 to `count`.
-fn run_repeatedly(host: &mut TestHost, count: usize, command: &str) {
+fn run_numbered(host: &mut TestHost, count: usize, command: &str) {
     for number in 1..=count {
         let reply = host.send(&command.replace('#', &number.to_string()));
         assert!(!reply.starts_with('-'), "{command}: {reply}");
@@ -27,8 +27,8 @@ fn run_repeatedly(host: &mut TestHost, count: usize, command: &str) {
 fn create_backlog(count: usize) -> TestHost {
     let mut host = TestHost::new();
     host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
-    run_repeatedly(&mut host, count, "XADD {t}s # f v");
-    run_repeatedly(&mut host, count / 100, "XREADGROUP GROUP g even COUNT 100 STREAMS {t}s >");
+    run_numbered(&mut host, count, "XADD {t}s # f v");
+    run_numbered(&mut host, count / 100, "XREADGROUP GROUP g even COUNT 100 STREAMS {t}s >");
     host.now_ms += 60_000;
     let odd = (1..=count).step_by(2).map(|id| id.to_string());
     let claim = ["XCLAIM", "{t}s", "g", "odd", "0"].map(String::from).into_iter().chain(odd);
@@ -55,7 +55,7 @@ fn finding_idle_entries_does_not_scan_the_backlog() {
 fn entries_that_all_have_been_claimed_or_trimmed_are_not_looked_at_again() {
     let claimed_and_trimmed = |count: usize| {
         let mut host = create_backlog(count);
-        run_repeatedly(&mut host, count / 100, "XAUTOCLAIM {t}s g even 1 #00 JUSTID");
+        run_numbered(&mut host, count / 100, "XAUTOCLAIM {t}s g even 1 #00 JUSTID");
         host.assert_replies(&format!("XTRIM {{t}}s MAXLEN 100 => :{}", count - 100));
         host
     };
@@ -101,7 +101,7 @@ fn work_does_not_grow_with_the_consumer_count() {
     assert_work_scales(
         |count| {
             let mut host = create_backlog(100);
-            run_repeatedly(&mut host, count, "XCLAIM {t}s g # 0 1 JUSTID");
+            run_numbered(&mut host, count, "XCLAIM {t}s g # 0 1 JUSTID");
             host
         },
         &["XINFO GROUPS {t}s", "XPENDING {t}s g", "XINFO STREAM {t}s", "XAUTOCLAIM {t}s g c 0 -"],
@@ -113,7 +113,7 @@ fn acknowledging_takes_less_work_than_in_the_fifth_version() {
     let [fifth, newest] = [ClusterVersion::FIFTH, ClusterVersion::NEWEST].map(|version| {
         let mut host = TestHost::at_version(version);
         host.send("XGROUP CREATE {t}s g 0 MKSTREAM");
-        run_repeatedly(&mut host, 1_000, "XADD {t}s # f v");
+        run_numbered(&mut host, 1_000, "XADD {t}s # f v");
         host.send("XREADGROUP GROUP g c STREAMS {t}s >");
         let acknowledge = |id| {
             assert_eq!(host.send(&format!("XACK {{t}}s g {id}")), ":1");
@@ -129,10 +129,10 @@ fn xadd_allocates_no_new_undo_log() {
     let mut host = create_backlog(500);
     let [adding, refused] = ["s", "none"].map(|key| {
         let command = format!("XADD {{t}}{key} NOMKSTREAM * f v");
-        allocation_counter::measure(|| run_repeatedly(&mut host, 1_000, &command)).count_total
+        allocation_counter::measure(|| run_numbered(&mut host, 1_000, &command)).count_total
     });
     println!("{adding} and {refused} allocations");
-    // Each `XADD` allocates four times, for its entry, the old stream header and the longer reply. Creating a new undo
-    // log each time would add two more.
+    // 1,000 `XADD`s must allocate fewer than five times each. Four are needed, for the entry, the old stream header and
+    // the longer reply. If the undo log were not reused, it would be six.
     assert!(adding < refused + 5_000);
 }

@@ -40,9 +40,8 @@ fn approximate_trimming_removes_whole_blocks() {
 /// The expected trim counts for cluster version 5 match Redis.
 #[test]
 fn trim_blocks_are_aligned_and_shrink_for_large_entries() {
-    for (version, counts) in
-        [(ClusterVersion::FOURTH, [":0", ":0"]), (ClusterVersion::FIFTH, [":70", ":16"])]
-    {
+    let cases = [(ClusterVersion::FOURTH, [":0", ":0"]), (ClusterVersion::FIFTH, [":70", ":16"])];
+    for (version, counts) in cases {
         let mut host = TestHost::at_version(version);
         for _ in 0..120 {
             host.send("XADD {t}s * a 1");

@@ -29,7 +29,7 @@ fn long_values_are_charged_although_no_argument_or_reply_has_them() {
 }
 
 #[test]
-fn unpacking_a_set_of_integers_is_charged_alike_on_the_replica_that_records_events() {
+fn int_set_cpu_cost_is_the_same_with_and_without_keyspace_events() {
     let mut host = TestHost::new();
     for member in 0..500 {
         host.send(&format!("SADD {{t}}set {}", i64::MAX - member));

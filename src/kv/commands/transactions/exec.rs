@@ -30,7 +30,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let split = watched.checked_mul(2).and_then(|words| args[2..].split_at_checked(words));
     let (watched, queued) = split.ok_or_else(|| wrong_arity(args[0]))?;
     let (watched, _) = watched.as_chunks::<2>();
-    if space.scope.is_across && space.remote_calls.is_none() {
+    if space.scope.is_across && space.cross_slot_requests.is_none() {
         let mut calls = queued.iter().filter_map(|call| arguments_of(call));
         calls.try_for_each(|args| Call::from_args(space, &args).check_keys_served(space))?;
     }
@@ -38,7 +38,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     for pair @ [key, token] in watched {
         sunstar_meter::charge_bytes(100, key.len());
         unchanged &= match space.check_key(key) {
-            Err(failure) if space.remote_calls.is_none() || failure.is_limit_error() => {
+            Err(failure) if space.cross_slot_requests.is_none() || failure.is_limit_error() => {
                 return Err(failure);
             }
             Err(_) => split::is_watched_key_unchanged(space, key, token)?,
@@ -61,14 +61,14 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let start = reply.len();
         match run_queued(space, call, reply) {
             Ok(()) => {}
-            Err(Failure::Locked) if space.remote_calls.is_none() => {
+            Err(Failure::Locked) if space.cross_slot_requests.is_none() => {
                 // Collect the keys of all queued commands, so that the transaction waits for all their locks at once.
                 for args in queued.iter().filter_map(|call| arguments_of(call)) {
                     named_keys::collect_command_locks(&args, space.key_usage.keys.get_mut());
                 }
                 return Err(Failure::Locked);
             }
-            Err(failure) if failure.is_limit_error() && space.rolls_back_on_limit() => {
+            Err(failure) if failure.is_limit_error() && space.rolls_back_if_over_limit() => {
                 return Err(failure.with_message(transaction_discarded));
             }
             Err(failure) => {
@@ -76,7 +76,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
                 reply.error(failure.message());
             }
         }
-        if space.rolls_back_on_limit() {
+        if space.rolls_back_if_over_limit() {
             atomicity::check_reply_limits(space, reply)
                 .map_err(|it| it.with_message(transaction_discarded))?;
         }
@@ -85,7 +85,7 @@ pub(crate) fn exec(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
 }
 
 fn run_queued(space: &mut Keyspace<'_>, call: &[u8], reply: &mut Reply) -> Outcome {
-    if !space.rolls_back_on_limit() && reply.len() > LEGACY_REPLY_BYTES_MAX {
+    if !space.rolls_back_if_over_limit() && reply.len() > LEGACY_REPLY_BYTES_MAX {
         let text = "ERR not executed: the replies before it fill the transaction's";
         return Err(static_error(text));
     }

@@ -33,19 +33,19 @@ use sunstar_store::encoding::{Reader, UnexpectedEnd};
 
 use crate::calls::call::Call;
 use crate::calls::failure::{
-    Failure, NOT_AN_INTEGER, owned_error, static_error, static_limit, unknown_subcommand,
+    Failure, NOT_AN_INTEGER, owned_error, static_error, static_limit_error, unknown_subcommand,
     wrong_arity,
 };
 use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 
 /// The validity period of a session token, in milliseconds of log time.
-const TOKEN_TTL_MS: u64 = 24 * 3_600_000;
+const SESSION_TOKEN_TTL_MS: u64 = 24 * 3_600_000;
 
-/// How far a token may be ahead of the log's time: another group opened it, whose leader's clock may have been ahead, even
-/// by hours. A forged token is thus valid for at most twice the usual lifetime.
-const TOKEN_SKEW_MAX_MS: u64 = TOKEN_TTL_MS;
+/// How far in the future a session token's creation time may be. The token may come from another group, whose leader's
+/// clock can be hours ahead. With this limit, a forged token lasts at most twice the usual lifetime.
+const TOKEN_SKEW_MAX_MS: u64 = SESSION_TOKEN_TTL_MS;
 
-/// The maximum number of replies cached per token and slot.
+/// The most replies that one exactly-once session keeps cached in one slot, to answer retries.
 const CACHED_REPLIES_MAX: usize = 128;
 
 /// The maximum total size of the replies cached for retries, per `ONCE` session and slot.
@@ -60,9 +60,9 @@ const SESSION_EXPIRED: Failure =
     static_error("SESSION_EXPIRED the session has ended; open another one");
 const SESSION_CLOSED: Failure =
     static_error("SESSION_EXPIRED the session was closed; open another one");
-const BAD_TOKEN: Failure = static_error("ERR invalid session: ask for one with SESSION OPEN");
+const INVALID_SESSION: Failure = static_error("ERR invalid session: ask for one with SESSION OPEN");
 const TOO_MANY_SESSIONS: Failure =
-    static_limit("ERR too many sessions have records in this slot; not executed");
+    static_limit_error("ERR too many sessions have records in this slot; not executed");
 
 /// Handles `ONCE key token sequence COMMAND …`.
 pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -70,7 +70,7 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         return Err(wrong_arity(args[0]));
     };
     let call = Call::from_args(space, call);
-    let is_polled = (space.may_cross_groups || space.remote_calls.is_some())
+    let is_polled = (space.may_cross_groups || space.cross_slot_requests.is_some())
         && call.command.is_some_and(|it| it.has(Flags::BLOCKING));
     let early = sequence.strip_suffix(b"?").filter(|_| is_polled);
     let sequence = number::parse_u64(early.unwrap_or(sequence)).ok_or(NOT_AN_INTEGER)?;
@@ -95,17 +95,15 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         let crosses_groups = space.may_cross_groups && matches!(failure, Failure::SlotNotServed);
         if crosses_groups
             || matches!(failure, Failure::WouldBlock(_))
-            || failure.is_limit_error() && space.rolls_back_on_limit()
+            || failure.is_limit_error() && space.rolls_back_if_over_limit()
         {
             return Err(failure);
         }
         reply.truncate(start);
         reply.error(failure.message());
     }
-    if is_polled
-        && reply.len() - start <= NULL_REPLIES[0].len()
-        && NULL_REPLIES.contains(&&reply.bytes_from(start)[..])
-    {
+    let is_short_poll = is_polled && reply.len() - start <= NULL_REPLIES[0].len();
+    if is_short_poll && NULL_REPLIES.contains(&&reply.bytes_from(start)[..]) {
         reply.truncate(start);
         if early.is_some() {
             reply.null();
@@ -114,11 +112,11 @@ pub(crate) fn once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
         reply.null_array();
     }
     record.insert(sequence, &cacheable_reply(reply, start));
-    space.put_record(token, &record.encode(), ends);
+    space.put_internal_record(token, &record.encode(), ends);
     Ok(())
 }
 
-/// Returns the reply from byte `start` on for caching, or a placeholder if it is too long.
+/// Returns the reply from byte `start` on, to store for a retry, or `REPLY_FORGOTTEN` if it is too long to store.
 pub(crate) fn cacheable_reply(reply: &Reply, start: usize) -> Cow<'_, [u8]> {
     if reply.len() - start > REPLIES_MAX { REPLY_FORGOTTEN.into() } else { reply.bytes_from(start) }
 }
@@ -131,12 +129,12 @@ pub(crate) fn store_reply(
     let (ends, mut record) = (token_expiry(space, token)?, SessionReplyCache::load(space, token));
     check_sessions_per_slot(space, token)?;
     record.insert(number::parse_u64(sequence).ok_or(NOT_AN_INTEGER)?, response);
-    space.put_record(token, &record.encode(), ends);
+    space.put_internal_record(token, &record.encode(), ends);
     Ok(())
 }
 
 /// Handles `SESSION OPEN`, `SESSION CLOSE key token`, `SESSION INFO key token`.
-pub(crate) fn handle_session(
+pub(crate) fn handle_session_command(
     space: &mut Keyspace<'_>,
     args: Args<'_>,
     reply: &mut Reply,
@@ -159,7 +157,7 @@ fn open_session(space: &Keyspace<'_>, reply: &mut Reply) {
     const COMMANDS_PER_ENTRY_MAX: u128 = 1 << 24;
     let (group, position) = (space.log_origin.group, space.log_origin.log_position);
     let number =
-        u128::from(position.index.0) * COMMANDS_PER_ENTRY_MAX + u128::from(position.position);
+        u128::from(position.index.0) * COMMANDS_PER_ENTRY_MAX + u128::from(position.within_entry);
     reply.bulk(format!("{}-{}-{number}", space.now_ms(), group.0).as_bytes());
 }
 
@@ -167,14 +165,14 @@ fn close_session(space: &mut Keyspace<'_>, token: &[u8], reply: &mut Reply) -> O
     let ends = token_expiry(space, token)?;
     check_sessions_per_slot(space, token)?;
     let closed = SessionReplyCache { is_closed: true, ..SessionReplyCache::default() };
-    space.put_record(token, &closed.encode(), ends);
+    space.put_internal_record(token, &closed.encode(), ends);
     reply.ok();
     Ok(())
 }
 
 fn session_info(space: &Keyspace<'_>, token: &[u8], reply: &mut Reply) -> Outcome {
     let (ends, record) = (token_expiry(space, token)?, SessionReplyCache::load(space, token));
-    let state = match (record.is_closed, space.record(token)) {
+    let state = match (record.is_closed, space.internal_record(token)) {
         (true, _) => "closed",
         (false, Some(_)) => "open",
         (false, None) => "unused",
@@ -206,7 +204,7 @@ pub(crate) fn would_skip_command(space: &Keyspace<'_>, token: &[u8], sequence: &
 }
 
 /// Returns whether untrusted bytes are a valid `ONCE` record.
-pub(crate) fn is_valid_record(bytes: &[u8]) -> bool {
+pub(crate) fn is_valid_reply_cache(bytes: &[u8]) -> bool {
     SessionReplyCache::decode(bytes).is_ok()
 }
 
@@ -216,7 +214,7 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Outcome<u64> {
     let mut part = || parts.next().and_then(number::parse_u64);
     let (Some(opened), Some(_group), Some(_number), None) = (part(), part(), part(), parts.next())
     else {
-        return Err(BAD_TOKEN);
+        return Err(INVALID_SESSION);
     };
     let now = space.now_ms();
     if opened > now.saturating_add(TOKEN_SKEW_MAX_MS) {
@@ -224,15 +222,15 @@ fn token_expiry(space: &Keyspace<'_>, token: &[u8]) -> Outcome<u64> {
         return Err(owned_error(format!("ERR invalid session: it begins {ahead} ms from now")));
     }
     // The token is valid through the last millisecond of its lifetime.
-    let ends = opened.saturating_add(TOKEN_TTL_MS + 1);
+    let ends = opened.saturating_add(SESSION_TOKEN_TTL_MS + 1);
     if ends <= now { Err(SESSION_EXPIRED) } else { Ok(ends) }
 }
 
-/// Fails if the `ONCE` session `token` is new to the slot, and the slot already has `RECORDS_PER_SLOT_MAX` records.
+/// Fails if the exactly-once session `token` needs a new record in a slot that already has `RECORDS_PER_SLOT_MAX`.
 fn check_sessions_per_slot(space: &Keyspace<'_>, token: &[u8]) -> Outcome {
     let (sums, _) = space.tables().slot_totals(space.slot);
-    if u64::from(sums.record_count - sums.transient_count) >= RECORDS_PER_SLOT_MAX
-        && space.record(token).is_none()
+    if u64::from(sums.internal_count - sums.transient_record_count) >= RECORDS_PER_SLOT_MAX
+        && space.internal_record(token).is_none()
     {
         return Err(TOO_MANY_SESSIONS);
     }
@@ -252,7 +250,7 @@ struct SessionReplyCache {
 
 impl SessionReplyCache {
     fn load(space: &Keyspace<'_>, token: &[u8]) -> Self {
-        let Some(entry) = space.record(token) else { return Self::default() };
+        let Some(entry) = space.internal_record(token) else { return Self::default() };
         Self::decode(entry.value()).expect("a record is as it was written")
     }
 
@@ -305,7 +303,7 @@ mod tests {
             }
         }
         assert_eq!((record.replies.len(), record.sequence_floor), (CACHED_REPLIES_MAX, 72));
-        // Sequence number 75 arrived late but above `sequence_floor`, so its reply was cached and evicted the lowest.
+        // Number 75 came late but was above `sequence_floor`, so its reply replaced the cached one with the lowest number.
         assert!(record.replies.iter().all(|(sequence, _)| *sequence > record.sequence_floor));
         assert_eq!(SessionReplyCache::decode(&record.encode()), Ok(record.clone()));
         record.insert(300, &vec![b'x'; REPLIES_MAX]);

@@ -23,7 +23,7 @@ use crate::calls::{Args, Keyspace, Outcome, Reply, number};
 const NEVER_MATCHING_VERSION: &str = "-";
 
 /// The version token of a missing key in cluster version 1.
-const LEGACY_ABSENT_TOKEN: &[u8] = b"0";
+const LEGACY_ABSENT_KEY_VERSION: &[u8] = b"0";
 
 /// Handles `VERSION`: replies with each key's version token, or null for a missing key.
 ///
@@ -37,7 +37,7 @@ pub(crate) fn reply_key_versions(
     for key in &args[1..] {
         let version = key_version(space, key);
         if space.has_watch_marks() {
-            let token = version.and_then(|_| version_token(space, key));
+            let token = version.and_then(|_| key_version_token(space, key));
             reply.maybe_bulk(token.as_deref().map(str::as_bytes));
         } else {
             reply.integer(version.unwrap_or(0).cast_signed());
@@ -50,13 +50,13 @@ pub(crate) fn reply_key_versions(
 pub(crate) fn watch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     reply.array(args.len() - 1);
     for key in &args[1..] {
-        // Versions are per log entry, so if the key has already changed in this entry, a further change would be
-        // undetectable.
-        let is_changing = key_version(space, key) == Some(space.tables().context().version);
+        // All writes of one log entry give a key the same version. So if this entry has already written the key, `EXEC`
+        // could miss a second write; return a token that never matches instead.
+        let is_changing = key_version(space, key) == Some(space.tables().log_context().key_version);
         if !space.contains(key) {
             space.mark_watched(key);
         }
-        let token = version_token(space, key).filter(|_| !is_changing);
+        let token = key_version_token(space, key).filter(|_| !is_changing);
         reply.bulk(token.as_deref().unwrap_or(NEVER_MATCHING_VERSION).as_bytes());
     }
     Ok(())
@@ -72,30 +72,31 @@ pub(crate) fn unwatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// Releases a client's reference to the `WATCH` mark of a missing key. `response` is the client's version token.
+/// Unwatches a missing key, releasing the record that `WATCH` stored for it. `response` is what `WATCH` returned.
 pub(super) fn release_watch(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) {
     space.in_database(database_of_token(response), |space| {
         if !space.contains(key)
-            && version_token(space, key).is_some_and(|token| token.as_bytes() == response)
+            && key_version_token(space, key).is_some_and(|token| token.as_bytes() == response)
         {
             space.release_watch_mark(key);
         }
     });
 }
 
-/// Returns whether a key still has the version token `response`.
+/// Returns whether a watched key is unchanged: its version still equals `response`, which `WATCH` returned.
 pub(crate) fn is_unchanged(space: &mut Keyspace<'_>, key: &[u8], response: &[u8]) -> Outcome<bool> {
-    // A token for a missing key from before the upgrade is compared by the rules of cluster version 1.
-    if space.has_watch_marks() && response != LEGACY_ABSENT_TOKEN {
+    // A client may have watched a missing key before the upgrade from cluster version 1. Its version token is then
+    // compared by the old rules, below.
+    if space.has_watch_marks() && response != LEGACY_ABSENT_KEY_VERSION {
         let token =
-            space.in_database(database_of_token(response), |space| version_token(space, key));
+            space.in_database(database_of_token(response), |space| key_version_token(space, key));
         return Ok(token.is_some_and(|token| token.as_bytes() == response));
     }
     let response = number::parse_u64(response).ok_or(NOT_AN_INTEGER)?;
     Ok(response == key_version(space, key).unwrap_or(0))
 }
 
-fn version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
+fn key_version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
     let prefix = match (space.scope.database, space.physical_database(space.slot_of(key))) {
         (0, 0) => String::new(),
         (database, stored) => format!("{database}:{stored}:"),
@@ -107,7 +108,7 @@ fn version_token(space: &Keyspace<'_>, key: &[u8]) -> Option<String> {
             hidden => format!("{prefix}{version}-{hidden}"),
         });
     }
-    let WatchMark { version, command_position } = space.watch_mark(key)?;
+    let WatchMark { key_version: version, command_position } = space.watch_mark(key)?;
     Some(format!("{prefix}{version}.{command_position}"))
 }
 

@@ -1,18 +1,18 @@
-//! The configuration with which a gateway starts a trial run.
+//! The configuration of a trial run, in which a gateway executes a cross-group transaction on copies of its keys.
 
 use sunstar_base::{Rules, Slot};
 use sunstar_txn::SlotRanges;
 
 use super::cache::KeyCopyCache;
 
-/// The parameters that stay the same in all attempts of a gateway's trial run.
+/// The parameters for running a cross-group transaction at the gateway. They stay the same across retries.
 #[derive(Clone, Debug)]
 pub struct TrialRunConfig {
-    /// The nonce of the transaction, which seeds the call's random numbers.
+    /// The unique ID of this transaction attempt, which also seeds its commands' random numbers.
     pub nonce: u64,
-    /// The primary slot. Its clock supplies the timestamp if the call declares no key.
+    /// The slot whose log decides the commit. A transaction that declares no keys takes its time from this slot.
     pub primary_slot: Slot,
-    /// The locked slot ranges, if the transaction has locked all slots.
+    /// If the transaction has locked the whole keyspace: the slot ranges into which that lock is divided.
     pub slot_ranges: Option<SlotRanges>,
     /// The gateway's `proto-max-bulk-len`.
     pub string_bytes_max: usize,
@@ -20,6 +20,6 @@ pub struct TrialRunConfig {
     pub call_bytes_max: usize,
     /// The features of the active cluster version. Groups may not support requests introduced by later versions.
     pub rules: Rules,
-    /// The cache of key copies from earlier trial runs on this core.
+    /// The copies of keys that this core fetched for earlier cross-group transactions, cached for reuse.
     pub cache: KeyCopyCache,
 }

@@ -1,10 +1,11 @@
-//! The command dispatcher of a trial run at the gateway. Scripts and transactions use their usual handlers, which call it.
+//! Dispatches commands while the gateway runs a cross-group transaction on copies of its keys (a trial run). The usual
+//! handlers of scripts and transactions call this dispatcher for each of their commands.
 
 use sunstar_base::call::{call_of, push_argument};
 use sunstar_base::{Micros, Slot};
 use sunstar_commands::{Command, Id};
 
-use super::format::{CACHE_REPLY_CALL, QUERY_CACHED_REPLY, QUERY_CHECK_WATCH, Response};
+use super::format::{CACHE_REPLY_COMMAND, QUERY_CACHED_REPLY, QUERY_CHECK_WATCH, Response};
 use super::key_scan::KeyScanState;
 use super::multi_slot::run_multi_slot;
 use super::participants::{Queries, ReadSource, encode_query, push_query};
@@ -18,18 +19,18 @@ use crate::commands::dispatch::run_command;
 use crate::commands::transactions::{exec, once};
 use crate::commands::{keyspace, notifications, scripts};
 
-/// The state of one trial run, stored in its `Keyspace`.
+/// The state of a transaction while the gateway runs it on copies of its keys. It is stored in the `Keyspace`.
 pub(super) struct TrialRunState {
     pub(super) run: Trial,
     pub(super) scan_state: KeyScanState,
     pub(super) pushed_keys: PushedKeys,
-    /// The length-prefixed commands, such as `PUBLISH`, that the primary slot runs when the transaction commits.
+    /// Commands such as `PUBLISH` that are held back until the transaction commits, each prefixed with its length.
     pub(super) calls_at_commit: Vec<u8>,
 }
 
 pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     match args.id() {
-        // Without `trial_run_state`, this is an empty keyspace that serves only to check a command's syntax.
+        // If `trial_run_state` is unset, the caller only checks the command's syntax, by running it on an empty keyspace.
         _ if space.trial_run_state.is_none() || !args.command.arity_ok(args.len()) => {
             run_command(space, args, reply)
         }
@@ -38,7 +39,7 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
         Id::CALL_ONCE => run_once(space, args, reply),
         Id::CALL_PUBLISH | Id::CALL_SPUBLISH => {
             notifications::publish(space, args, reply)?;
-            with_trial_state(space, |state, _| {
+            with_trial_run_state(space, |state, _| {
                 push_argument(&mut state.calls_at_commit, &call_of(args.all));
                 state.run.check_memory(3 * state.calls_at_commit.len())
             })
@@ -47,11 +48,11 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
             let (all, command) = (&args.all[1..], Command::named(args[1]));
             let command = command.filter(|it| it.arity_ok(all.len())).ok_or(MALFORMED)?;
             let inner = Args { command, all };
-            with_trial_state(space, |it, space| {
+            with_trial_run_state(space, |it, space| {
                 it.scan_state.run(&mut it.run, space, args, inner, reply)
             })
         }
-        id if keyspace::handler(id).is_some() => with_trial_state(space, |it, space| {
+        id if keyspace::handler(id).is_some() => with_trial_run_state(space, |it, space| {
             it.scan_state.run(&mut it.run, space, args, args, reply)
         }),
         _ if args.keys().next().is_none() => run_command(space, args, reply),
@@ -59,24 +60,24 @@ pub(super) fn dispatch(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Rep
     }
 }
 
-fn with_trial_state<T>(
+fn with_trial_run_state<T>(
     space: &mut Keyspace<'_>,
     work: impl FnOnce(&mut TrialRunState, &Keyspace<'_>) -> T,
 ) -> T {
     let mut any = space.trial_run_state.take().expect("it is a rehearsal's");
     let state: &mut TrialRunState = any.downcast_mut().expect("nothing else is put there");
     let result = work(state, space);
-    space.state_mut().remote_size_and_growth.1 = state.run.growth_bytes;
+    space.state_mut().assumed_data_size_and_growth.1 = state.run.data_growth_bytes;
     space.trial_run_state = Some(any);
     result
 }
 
 /// Runs a script, tracking its running time for `SCRIPT KILL`.
 fn run_script(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let link = with_trial_state(space, |state, _| state.run.groups.link.clone());
-    link.0.borrow_mut().script_time = Some(Micros(0));
+    let link = with_trial_run_state(space, |state, _| state.run.groups.link.clone());
+    link.0.borrow_mut().script_running_time = Some(Micros(0));
     let outcome = scripts::run_script(space, args, reply);
-    link.0.borrow_mut().script_time = None;
+    link.0.borrow_mut().script_running_time = None;
     outcome
 }
 
@@ -86,28 +87,28 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     let is_one_slot = keys.iter().all(|key| Slot::of_key(key) == Slot::of_key(keys[0]))
         && !is_nonlocal_sort(space, args);
     let split_handler = per_slot_handler(args.id()).filter(|_| !is_one_slot);
-    with_trial_state(space, |TrialRunState { run, scan_state, pushed_keys, .. }, space| {
+    with_trial_run_state(space, |TrialRunState { run, scan_state, pushed_keys, .. }, space| {
         run.reply_bytes = run.reply_bytes.max(start);
         scan_state.prefetch_listed_keys(run, &keys)?;
-        pushed_keys.track(run, args, is_one_slot)?;
+        pushed_keys.track_command_keys(run, args, is_one_slot)?;
         if is_one_slot {
             let response = run.execute(space.scope.database, args);
             return response.map(|it| reply.push_raw(&it));
         }
         if split_handler.is_some() {
-            return run.fetch(&keys, Queries::new());
+            return run.fetch_keys(&keys, Queries::new());
         }
         run.fetch_and_mark_used(space.scope.database, &keys)?;
         run_multi_slot(run, space, args, reply)
     })?;
     if let Some(handler) = split_handler {
-        // Any command that is split by slot can be flagged as moving an element: the flag affects only pushes and
-        // `SADD`, which only commands such as `LMOVE` and `SMOVE` produce.
-        with_trial_state(space, |TrialRunState { run, .. }, _| {
+        // `LMOVE`, `SMOVE` and the like must mark the element that they add as moved, so that a full node accepts it.
+        // Setting the flag for every command is harmless: no other one is split into a push or `SADD`.
+        with_trial_run_state(space, |TrialRunState { run, .. }, _| {
             run.is_moving_element = run.groups.config.rules.carries_elements();
         });
         let outcome = handler(space, args, reply);
-        with_trial_state(space, |state, _| state.run.is_moving_element = false);
+        with_trial_run_state(space, |state, _| state.run.is_moving_element = false);
         outcome?;
     }
     if reply.len() == start {
@@ -116,11 +117,12 @@ fn run_key_command(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// Runs `EXEC`. Watched keys are checked in their slots, because copies lack the `WATCH` marks of missing keys.
+/// Runs `EXEC`. The slots that own the watched keys check them for changes, because the gateway's copies lack the
+/// markers that `WATCH` leaves for keys that do not exist.
 fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let (watched, queued) = split_exec_args(&args.all[1..]).ok_or(MALFORMED)?;
     let mut watched = watched.to_vec();
-    let is_unchanged = with_trial_state(space, |TrialRunState { run, .. }, _| {
+    let is_unchanged = with_trial_run_state(space, |TrialRunState { run, .. }, _| {
         let (groups, mut queries, mut is_unchanged) = (&mut run.groups, Queries::new(), true);
         groups.link.0.borrow_mut().is_transaction = true;
         watched.sort_by_cached_key(|[key, _]| groups.slot_of(key));
@@ -146,10 +148,11 @@ fn run_transaction(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
     exec::exec(space, Args { all, ..args }, reply)
 }
 
-/// Runs a `ONCE` command unless its reply is already cached. The primary slot checks its cache again at commit.
+/// Runs a command wrapped in the exactly-once `ONCE`, or returns the cached reply if this is a retry. The slot that
+/// decides the transaction checks for a retry again at commit.
 fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
     let &[_, key, token, sequence, ref call @ ..] = args.all else { return Err(MALFORMED) };
-    let remembered = with_trial_state(space, |TrialRunState { run, .. }, _| -> Response {
+    let remembered = with_trial_run_state(space, |TrialRunState { run, .. }, _| -> Response {
         let queries =
             [(run.groups.slot_of(key), encode_query(&[QUERY_CACHED_REPLY, key, token, sequence]))];
         let mut replies = run.groups.query(ReadSource::Committed, queries.into())?;
@@ -160,9 +163,10 @@ fn run_once(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outc
         return Ok(());
     }
     let start = reply.len();
-    let outcome = space.call(call, reply);
+    let outcome = space.run_command(call, reply);
     reply.catch_error(start, outcome)?;
-    let call = call_of([CACHE_REPLY_CALL, token, sequence, &once::cacheable_reply(reply, start)]);
-    with_trial_state(space, |state, _| push_argument(&mut state.calls_at_commit, &call));
+    let call =
+        call_of([CACHE_REPLY_COMMAND, token, sequence, &once::cacheable_reply(reply, start)]);
+    with_trial_run_state(space, |state, _| push_argument(&mut state.calls_at_commit, &call));
     Ok(())
 }

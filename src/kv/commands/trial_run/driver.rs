@@ -1,4 +1,5 @@
-//! The gateway's handle to a trial run of a cross-group call, and the loop that retries the run on conflicts.
+//! Drives a trial run, in which the gateway executes a cross-group transaction on copies of its keys before committing.
+//! The run is retried on conflicts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,9 +10,9 @@ use sunstar_base::limits::LONG_KEY_MAX;
 use sunstar_base::signal::transaction_discarded;
 use sunstar_base::{Micros, Rules, Slot, sources};
 use sunstar_meter as meter;
-use sunstar_meter::{Progress, Task};
+use sunstar_meter::{Task, TimeSliceResult};
 use sunstar_txn::envelope::Envelope;
-use sunstar_txn::rehearsal::{CommitPlan, Cue, SlotPayloads};
+use sunstar_txn::rehearsal::{CommitPlan, Cue, MessagesBySlot};
 
 use super::config::TrialRunConfig;
 use super::dispatch::{TrialRunState, dispatch};
@@ -19,9 +20,9 @@ use super::key_scan::KeyScanState;
 use super::link::{GatewayLink, ResumeContext};
 use super::participants::{Participants, Queries};
 use super::pushed_keys::PushedKeys;
-use super::run::{Trial, empty_state, keyspace_on};
+use super::run::{Trial, empty_state, new_scratch_keyspace};
 use crate::api::limits::Limits;
-use crate::calls::failure::{Failure, MALFORMED, static_limit};
+use crate::calls::failure::{Failure, MALFORMED, static_limit_error};
 use crate::calls::named_keys::visit_keys;
 use crate::calls::{Outcome, atomicity, work};
 use crate::commands::cross::primary::run_call;
@@ -30,19 +31,21 @@ use crate::planted::{PlantedBug, is_planted};
 /// The number of lock-free attempts of a read-only call before it locks its keys.
 const LOCK_FREE_ATTEMPTS: u32 = 2;
 
-/// The number of attempts after which a trial run locks all slots, and so must succeed. Each attempt keeps earlier locks.
+/// After this many conflicting attempts, the gateway locks all slots for the transaction, so that it must succeed. Each
+/// attempt keeps the locks of earlier ones.
 const ATTEMPTS_MAX: u32 = 16;
 
-/// The most time per round trip that counts as a script's running time. More means waiting for a lock or a group.
+/// A script is charged at most this much time per round trip. Any excess was spent waiting for a lock or a group.
 const ROUND_TRIP_TIME_MAX: Micros = Micros::from_millis(50);
 
-const TOO_MANY_CONFLICTS: Failure =
-    static_limit("TRYAGAIN its keys have changed each time that it ran. Nothing was executed");
+const TOO_MANY_CONFLICTS: Failure = static_limit_error(
+    "TRYAGAIN its keys have changed each time that it ran. Nothing was executed",
+);
 
-/// A trial run: a cross-group call that the gateway executes on copies of its keys, before committing its writes.
+/// The gateway's execution of a cross-group script or transaction on copies of its keys, before the commit.
 pub struct TrialRun {
     /// The suspended coroutine. `None` before the first `resume`, and after the run has ended.
-    task: Option<Task<()>>,
+    coroutine: Option<Task<()>>,
     input: Option<(Vec<u8>, TrialRunConfig)>,
     gateway_link: GatewayLink,
     is_abandoned: bool,
@@ -57,40 +60,42 @@ struct RunInput<'a> {
 }
 
 impl TrialRun {
-    /// Creates a trial run of the encoded `call` without starting it. `call` may begin with a list of script sources.
+    /// Sets up a trial run, which executes the encoded `call` at the gateway on copies of its keys, without starting
+    /// it. `call` may begin with a list of script sources.
     pub fn new(call: Vec<u8>, config: TrialRunConfig) -> Self {
         let input = Some((call, config));
-        Self { task: None, input, gateway_link: GatewayLink::default(), is_abandoned: false }
+        Self { coroutine: None, input, gateway_link: GatewayLink::default(), is_abandoned: false }
     }
 
-    /// Resumes the run with the responses to its last request, until it makes another request or its time slice ends.
-    pub fn resume(&mut self, responses: SlotPayloads, context: ResumeContext) -> Cue {
+    /// Resumes the suspended transaction with the slots' responses, until it needs more or its time slice ends.
+    pub fn resume(&mut self, responses: MessagesBySlot, context: ResumeContext) -> Cue {
         let mut mailbox = self.gateway_link.0.borrow_mut();
         let round = context.now.since(mailbox.resume_context.now).min(ROUND_TRIP_TIME_MAX);
-        mailbox.script_time = mailbox.script_time.map(|time| Micros(time.0 + round.0));
+        mailbox.script_running_time =
+            mailbox.script_running_time.map(|time| Micros(time.0 + round.0));
         (mailbox.responses, mailbox.resume_context) = (responses, context);
-        mailbox.memory_max = mailbox.memory_bytes.saturating_add(context.free_bytes);
+        mailbox.memory_max = mailbox.memory_bytes.saturating_add(context.free_memory_bytes);
         drop(mailbox);
         meter::begin_time_slice(Limits::STANDARD.time_slice_work);
         let (link, start) = (self.gateway_link.clone(), self.input.take());
-        let progress = match (self.task.take(), start) {
+        let progress = match (self.coroutine.take(), start) {
             (Some(task), _) => task.resume(),
             (_, Some((call, config))) => Task::start(move || retry_loop(&call, &config, &link)),
-            _ => Progress::Done(()),
+            _ => TimeSliceResult::Done(()),
         };
-        // Reset the thread's work meter, so that the gateway's other work does not inherit the trial run's limit.
+        // Lift the thread-local CPU limit set for the transaction, so that it does not apply to the gateway's other work.
         meter::begin_call(u64::MAX);
-        let Progress::Suspended(task) = progress else { return Cue::Done };
-        self.task = Some(task);
-        self.gateway_link.0.borrow_mut().request.take().unwrap_or(Cue::Pause)
+        let TimeSliceResult::Suspended(task) = progress else { return Cue::Done };
+        self.coroutine = Some(task);
+        self.gateway_link.0.borrow_mut().pending_gateway_action.take().unwrap_or(Cue::Pause)
     }
 
     /// Returns the running time of the current script; `None` if no script is running.
-    pub fn script_time(&self) -> Option<Micros> {
-        self.gateway_link.0.borrow().script_time
+    pub fn script_running_time(&self) -> Option<Micros> {
+        self.gateway_link.0.borrow().script_running_time
     }
 
-    /// Returns whether this run combines the calls of several clients.
+    /// Returns whether this transaction batches the commands of several clients.
     pub fn has_multiple_clients(&self) -> bool {
         self.gateway_link.0.borrow().has_multiple_clients
     }
@@ -119,11 +124,11 @@ impl TrialRun {
         self.gateway_link.0.borrow().memory_bytes
     }
 
-    /// Ends the trial run. Returns, the first time only, the requests that make slots free its temporary key copies.
-    pub fn release_key_copies(&mut self, has_committed: bool) -> SlotPayloads {
+    /// Ends the run, and returns the requests that free the key copies that slots keep for it. Later calls return none.
+    pub fn release_key_copies(&mut self, has_committed: bool) -> MessagesBySlot {
         let mut leases = self.gateway_link.key_copy_leases();
         if has_committed {
-            leases.end_commit_plan_leases();
+            leases.forget_freed_by_prepare();
         }
         leases.release()
     }
@@ -140,7 +145,7 @@ impl TrialRun {
 impl Drop for TrialRun {
     fn drop(&mut self) {
         self.gateway_link.0.borrow_mut().is_cancelled = true;
-        self.task = None;
+        self.coroutine = None;
         meter::begin_call(u64::MAX);
     }
 }
@@ -170,7 +175,7 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
             return;
         }
         let run = Trial::new(Participants::new(link.clone(), config.clone(), number));
-        let (state, reply) = script.run(run);
+        let (state, reply) = script.run_one_attempt(run);
         if config.slot_ranges.is_none() {
             script.known_keys.extend(state.run.used_keys().cloned());
         }
@@ -181,9 +186,10 @@ fn retry_loop(call: &[u8], config: &TrialRunConfig, link: &GatewayLink) {
     link.0.borrow_mut().reply = Some(Err(TOO_MANY_CONFLICTS.message().to_owned()));
 }
 
-/// Makes slots free the previous attempt's temporary key copies. A round trip carries only one request per slot.
+/// Asks each slot to free the temporary key copies that it kept for the transaction's previous attempt. This may take
+/// several rounds, because a round can send only one request to each slot.
 fn release_scratch_copies(link: &GatewayLink) -> Outcome {
-    link.key_copy_leases().end_commit_plan_leases();
+    link.key_copy_leases().forget_freed_by_prepare();
     let mut left = link.key_copy_leases().release();
     while !left.is_empty() {
         let mut slots = BTreeSet::new();
@@ -195,47 +201,47 @@ fn release_scratch_copies(link: &GatewayLink) -> Outcome {
 
 /// Validates an attempt's keys and commits its writes. Returns false if another attempt is needed.
 fn validate_and_commit(
-    TrialRunState { mut run, calls_at_commit: mut commit_calls, .. }: TrialRunState,
+    TrialRunState { mut run, calls_at_commit: mut calls_to_run_at_commit, .. }: TrialRunState,
     reply: Outcome<Vec<u8>>,
     number: u32,
 ) -> bool {
-    let (link, is_stale) = (run.groups.link.clone(), run.groups.is_stale);
-    if reply.is_err() && !is_stale {
-        // The keys are validated even if the run exceeded a limit, so that stale values cannot cause the reported error.
+    let (link, has_stale_reads) = (run.groups.link.clone(), run.groups.must_restart_run);
+    if reply.is_err() && !has_stale_reads {
+        // Drop the writes but still validate the reads, since stale values may be why the run exceeded a limit.
         run.groups.discard_writes();
-        commit_calls.clear();
+        calls_to_run_at_commit.clear();
     }
-    if is_stale {
+    if has_stale_reads {
         run.mark_large_keys_used();
     } else if reply.is_ok() {
-        run.fill_cache();
+        run.cache_large_keys();
     }
     link.0.borrow_mut().reply =
-        (!is_stale).then(|| reply.map_err(|failure| failure.message().to_owned()));
+        (!has_stale_reads).then(|| reply.map_err(|failure| failure.message().to_owned()));
     meter::begin_call(u64::MAX);
-    let only_reads = run.groups.written_slots.is_empty() && commit_calls.is_empty();
-    if only_reads && number < LOCK_FREE_ATTEMPTS && !link.resume_context().has_locks {
-        return !is_stale
+    let only_reads = run.groups.written_slots.is_empty() && calls_to_run_at_commit.is_empty();
+    if only_reads && number < LOCK_FREE_ATTEMPTS && !link.resume_context().txn_holds_locks {
+        return !has_stale_reads
             && (is_planted(PlantedBug::RehearsalNotValidated)
                 || run.validate_reads().unwrap_or(false));
     }
     let (read_sets, timestamp, writers) =
-        (run.read_sets(), run.groups.timestamp(), run.groups.written_slots.clone());
+        (run.encode_read_sets(), run.groups.timestamp_ms(), run.groups.written_slots.clone());
     let payloads = run.into_participants().into_prepare_requests(read_sets);
-    let plan = CommitPlan { payloads, writers, commit_calls, timestamp, is_stale };
+    let plan = CommitPlan { payloads, writers, calls_to_run_at_commit, timestamp, has_stale_reads };
     link.await_gateway(Cue::Commit(plan)).is_err()
 }
 
 impl RunInput<'_> {
-    /// Makes one attempt at running the script or transaction. The result is an error only if it exceeds a limit.
-    fn run(&self, mut run: Trial) -> (TrialRunState, Outcome<Vec<u8>>) {
+    /// Runs the script or transaction once, on copies of its keys. Returns `Err` only if it exceeds a resource limit.
+    fn run_one_attempt(&self, mut run: Trial) -> (TrialRunState, Outcome<Vec<u8>>) {
         meter::begin_call(u64::MAX);
         let fetched = self.fetch_known_keys(&mut run);
         let (mut copies, free_bytes) =
-            (empty_state(Rules::NEWEST, run.groups.timestamp()), run.free_bytes());
-        copies.remote_size_and_growth.0 = free_bytes as u64;
-        let limits = run.groups.limits;
-        let mut space = keyspace_on(&mut copies, dispatch, free_bytes);
+            (empty_state(Rules::NEWEST, run.groups.timestamp_ms()), run.free_memory_bytes());
+        copies.assumed_data_size_and_growth.0 = free_bytes as u64;
+        let limits = run.groups.strictest_call_limits;
+        let mut space = new_scratch_keyspace(&mut copies, dispatch, free_bytes);
         (space.limits, space.script_sources) = (&limits, self.script_sources.clone());
         space.log_origin.log_position.index.0 = run.groups.config.nonce;
         let (scan_state, pushed_keys, calls_at_commit) =
@@ -248,13 +254,13 @@ impl RunInput<'_> {
         let outcome = fetched.and_then(|()| run_call(&mut space, args, &mut reply));
         let outcome = reply
             .catch_error(0, outcome)
-            .and_then(|()| work::check_limits(0))
+            .and_then(|()| work::check_work_limits(0))
             .and_then(|()| atomicity::check_reply_limits(&space, &reply));
         space.append_read_keys(&mut reply);
         let state = space.trial_run_state.take().and_then(|it| it.downcast().ok());
         let state: TrialRunState = *state.expect("it was put there");
         let mut activity = Vec::new();
-        space.state_mut().script_activity.get_mut().drain(Some(&mut activity));
+        space.state_mut().script_activity.get_mut().drain_counts_and_events(Some(&mut activity));
         state.run.groups.link.0.borrow_mut().script_activity = activity;
         (state, outcome.map(|()| reply.into_bytes()))
     }
@@ -267,8 +273,9 @@ impl RunInput<'_> {
             None => self.known_keys.is_empty().then_some(config.primary_slot).into_iter().collect(),
         };
         let keys: Vec<_> = self.known_keys.iter().map(Vec::as_slice).collect();
-        run.fetch(&keys, slots.into_iter().map(|slot| (slot, Vec::new())).collect::<Queries>())?;
-        run.groups.choose_timestamp();
+        let queries: Queries = slots.into_iter().map(|slot| (slot, Vec::new())).collect();
+        run.fetch_keys(&keys, queries)?;
+        run.groups.choose_txn_timestamp();
         if self.args.is_empty() { Err(MALFORMED) } else { Ok(()) }
     }
 }

@@ -2,7 +2,7 @@
 
 use sunstar_base::Slot;
 use sunstar_base::call::push_argument;
-use sunstar_store::collection::DiffCursor;
+use sunstar_store::collection::ValueDiffCursor;
 use sunstar_store::encoding::content_hash;
 use sunstar_store::slots::SlotTables;
 use sunstar_store::table::{Entry, entry_cost};
@@ -18,14 +18,14 @@ pub(super) const QUERY_CHECK_KEY: &[u8] = b"CHECK";
 pub(super) const QUERY_CHECK_WATCH: &[u8] = b"WATCHED";
 pub(super) const QUERY_CACHED_REPLY: &[u8] = b"RECALL";
 
-/// Queries that load data into a slot's temporary copy of a trial run's keys. They have no replies.
+/// Queries without replies that fill the temporary key copies on which a slot runs an uncommitted transaction.
 pub(super) const QUERY_LOAD_KEY: &[u8] = b"LOAD";
 pub(super) const QUERY_LOAD_UPLOADED_VALUE: &[u8] = b"STAGED";
-pub(super) const REPLAY: &[u8] = b"REPLAY";
+pub(super) const QUERY_REPLAY_WRITES: &[u8] = b"REPLAY";
 
-/// Queries that run on a slot's temporary key copies, which include the trial run's uncommitted writes.
+/// The names of the queries that run on temporary key copies, and so see the transaction's uncommitted writes.
 pub(super) const QUERY_RUN_COMMAND: &[u8] = b"RUN";
-pub(super) const QUERY_RUN_ANY_SLOT: &[u8] = b"ASIDE";
+pub(super) const QUERY_RUN_WITHOUT_SLOT_CHECK: &[u8] = b"ASIDE";
 pub(super) const QUERY_DESCRIBE_KEY: &[u8] = b"DESCRIBE";
 pub(super) const QUERY_VALUE_CHUNK: &[u8] = b"PART";
 pub(super) const QUERY_LIST_KEYS: &[u8] = b"LIST";
@@ -34,33 +34,34 @@ pub(super) const QUERY_LIST_KEYS: &[u8] = b"LIST";
 pub(super) const PREPARE_PLAN_TAG: &[u8] = b"PLAN";
 pub(super) const PREPARE_CHUNK_TAG: &[u8] = b"PUT";
 
-/// The internal command by which a trial run's `COMMIT` caches the reply of an exactly-once (`ONCE`) call.
-pub(super) const CACHE_REPLY_CALL: &[u8] = b"REMEMBER";
+/// The internal command that stores the reply of an exactly-once (`ONCE`) transaction at its commit, for retries.
+pub(super) const CACHE_REPLY_COMMAND: &[u8] = b"REMEMBER";
 
 /// The approximate size in bytes of each chunk in which a large value is transferred.
 pub(super) const VALUE_CHUNK_BYTES: usize = 512 << 10;
 
 pub(super) type Response = Outcome<Vec<u8>>;
 
-/// The header of a request (`ASK`) that carries a trial run's queries from the gateway to a slot.
+/// The header of an `ASK` request, by which a gateway reads a slot's keys to run a cross-group transaction.
 #[derive(Clone, Copy)]
 pub(super) struct QueryHeader {
-    pub(super) context: ExecutionContext,
-    /// The ID of the trial run's temporary key copies in the slot, and the number of earlier requests made on them.
-    pub(super) copy_id: u64,
+    pub(super) execution_context: ExecutionContext,
+    /// The ID of the temporary key copies that the slot keeps for this transaction. `request_count` is the number of
+    /// earlier requests that used them.
+    pub(super) scratch_copy_id: u64,
     pub(super) request_count: u32,
-    /// Whether the slot must keep the trial run's temporary key copies for a later request.
-    pub(super) keep_copy: bool,
+    /// Whether the group must keep its temporary copies of the transaction's keys for a later request.
+    pub(super) keeps_scratch_copy: bool,
     /// Whether the encoded queries were too long for one request, and continue in the next.
     pub(super) has_more: bool,
 }
 
-/// The header of a slot's response to the queries of a gateway's trial run.
+/// The header of a slot's response to a gateway that reads its keys to trial-run a cross-group transaction.
 #[derive(Clone, Copy)]
-pub(super) struct ReplyHeader {
+pub(super) struct QueryResponseHeader {
     pub(super) unix_ms: u64,
     /// The offset from the slot's log time to wall-clock time, in milliseconds.
-    pub(super) wall_offset_ms: i64,
+    pub(super) log_to_wall_ms: i64,
     /// The group's instruction limit per call, and the instructions that the queries have used.
     pub(super) work_max: u64,
     pub(super) work_used: u64,
@@ -70,17 +71,17 @@ pub(super) struct ReplyHeader {
 
 /// A slot's summary of one key across all databases: hash, size, expiry window and optionally the values.
 pub(super) struct KeySummary {
-    pub(super) hash: u64,
+    pub(super) state_hash: u64,
     /// A hash that changes whenever a key of the slot is removed. It differs between replicas.
-    pub(super) slot_removal_hash: u64,
-    /// The interval of slot time during which neither the key nor any of its fields expires.
-    pub(super) valid_interval: [u64; 2],
+    pub(super) slot_key_deletions_hash: u64,
+    /// The time interval, by the clock of the key's slot, in which neither the key nor any of its fields expires.
+    pub(super) expiry_free_interval: [u64; 2],
     pub(super) size: u64,
-    /// The clock of the key's slot minus the clock of the slot that received the query, in milliseconds.
-    pub(super) skew_ms: i64,
+    /// Each slot has its own expiry clock. This is how far the key's slot is ahead of the queried slot, in milliseconds.
+    pub(super) slot_clock_skew_ms: i64,
     pub(super) db_mask: u16,
     /// The key's whole values by database, if they fit the requested size.
-    pub(super) values: Vec<(u8, ValueChunk)>,
+    pub(super) values_by_database: Vec<(u8, ValueChunk)>,
 }
 
 /// A whole value, or one chunk of a large value, as sent between a slot and the gateway.
@@ -93,14 +94,14 @@ pub(super) struct ValueChunk {
 }
 
 /// Hashes a key's state in all databases. The hash is equal for two states only if the key is unchanged or absent in both.
-pub(super) fn hash_key(tables: &SlotTables, key: &[u8]) -> u64 {
+pub(super) fn key_state_hash(tables: &SlotTables, key: &[u8]) -> u64 {
     sunstar_meter::charge_bytes(40, key.len());
     tables.find_in_dbs(Slot::of_key(key), key).fold(0, |hash, (database, entry)| {
         content_hash::of_words(hash, &[database.into(), entry.content_hash()])
     })
 }
 
-/// Hashes a write and its reply. The slot and the gateway compare the sums of these hashes.
+/// Hashes a write with its reply. The gateway and the key's slot compare hash sums to check that their results agree.
 pub(super) fn digest_of_write(request_digest: u64, reply: &[u8]) -> u64 {
     content_hash::of_bytes(request_digest, reply)
 }
@@ -135,29 +136,36 @@ fn take_u64s<const N: usize>(bytes: &mut &[u8]) -> Option<[u64; N]> {
 
 impl QueryHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
-        self.context.encode(out);
-        out.extend(self.copy_id.to_le_bytes());
+        self.execution_context.encode(out);
+        out.extend(self.scratch_copy_id.to_le_bytes());
         out.extend(self.request_count.to_le_bytes());
-        out.push(u8::from(self.keep_copy) | u8::from(self.has_more) << 1);
+        out.push(u8::from(self.keeps_scratch_copy) | u8::from(self.has_more) << 1);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let (context, copy_id) = (ExecutionContext::decode(bytes)?, take_word(bytes)?);
+        let (execution_context, scratch_copy_id) =
+            (ExecutionContext::decode(bytes)?, take_word(bytes)?);
         let (request_count, [flags]) = (u32::from_le_bytes(take(bytes)?), take(bytes)?);
-        let (keep_copy, has_more) = (flags & 1 != 0, flags & 2 != 0);
-        Some(Self { context, copy_id, request_count, keep_copy, has_more })
+        let (keeps_scratch_copy, has_more) = (flags & 1 != 0, flags & 2 != 0);
+        Some(Self {
+            execution_context,
+            scratch_copy_id,
+            request_count,
+            keeps_scratch_copy,
+            has_more,
+        })
     }
 }
 
-impl ReplyHeader {
+impl QueryResponseHeader {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
-        let Self { unix_ms, wall_offset_ms, work_max, work_used, reply_max } = self;
-        write_u64s([unix_ms, wall_offset_ms.cast_unsigned(), work_max, work_used, reply_max], out);
+        let Self { unix_ms, log_to_wall_ms, work_max, work_used, reply_max } = self;
+        write_u64s([unix_ms, log_to_wall_ms.cast_unsigned(), work_max, work_used, reply_max], out);
     }
 
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let [unix_ms, ahead, work_max, work_used, reply_max] = take_u64s(bytes)?;
-        Some(Self { unix_ms, wall_offset_ms: ahead.cast_signed(), work_max, work_used, reply_max })
+        Some(Self { unix_ms, log_to_wall_ms: ahead.cast_signed(), work_max, work_used, reply_max })
     }
 }
 
@@ -165,42 +173,45 @@ impl KeySummary {
     /// Summarizes a key, including its values in all databases if their total size is at most `bytes_max`.
     pub(super) fn new(tables: &SlotTables, queried_slot: Slot, key: &[u8], bytes_max: u64) -> Self {
         let (slot, offsets) = (Slot::of_key(key), tables.offsets());
-        let removals = [tables.last_bulk_removal(), tables.last_removal_version(slot)];
+        let removals = [tables.last_bulk_removal_version(), tables.last_key_removal_version(slot)];
+        let rules = tables.log_context().rules;
         let mut all = Self {
-            hash: hash_key(tables, key),
-            slot_removal_hash: content_hash::of_counters(tables.context().rules, removals),
-            valid_interval: [0, u64::MAX],
+            state_hash: key_state_hash(tables, key),
+            slot_key_deletions_hash: content_hash::of_counters(rules, removals),
+            expiry_free_interval: [0, u64::MAX],
             size: 0,
-            skew_ms: offsets.get(slot) - offsets.get(queried_slot),
+            slot_clock_skew_ms: offsets.get(slot) - offsets.get(queried_slot),
             db_mask: 0,
-            values: Vec::new(),
+            values_by_database: Vec::new(),
         };
         let entries: Vec<_> = tables.find_in_dbs(slot, key).collect();
         for &(database, entry) in &entries {
-            let [passed, upcoming] = tables.last_and_next_expiry(slot, entry);
-            all.valid_interval[0] = all.valid_interval[0].max(passed.unwrap_or(0));
-            all.valid_interval[1] = all.valid_interval[1].min(upcoming.unwrap_or(u64::MAX));
-            all.size += entry_cost(entry).under(tables.context().rules);
+            let [passed, upcoming] = tables.previous_and_next_expiry(slot, entry);
+            let [from, to] = &mut all.expiry_free_interval;
+            *from = passed.unwrap_or(0).max(*from);
+            *to = upcoming.unwrap_or(u64::MAX).min(*to);
+            all.size += entry_cost(entry).bytes_for(rules);
             all.db_mask |= 1 << database;
         }
         if all.size <= bytes_max {
-            let parts =
-                entries.iter().map(|&(at, it)| (at, ValueChunk::new(it, DiffCursor::default()).0));
-            all.values.extend(parts.filter(|(_, part)| part.is_last));
+            let first_chunk = |entry| ValueChunk::new(entry, ValueDiffCursor::default()).0;
+            let parts = entries.iter().map(|&(database, entry)| (database, first_chunk(entry)));
+            all.values_by_database.extend(parts.filter(|(_, part)| part.is_last));
         }
         all
     }
 
-    pub(super) fn has_all_values(&self) -> bool {
-        self.values.len() == self.db_mask.count_ones() as usize
+    pub(super) fn has_value_for_each_db(&self) -> bool {
+        self.values_by_database.len() == self.db_mask.count_ones() as usize
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let (mut out, [from, to]) = (Vec::new(), self.valid_interval);
-        let offset = self.skew_ms.cast_unsigned();
-        write_u64s([self.hash, self.slot_removal_hash, from, to, self.size, offset], &mut out);
+        let (mut out, [from, to]) = (Vec::new(), self.expiry_free_interval);
+        let offset = self.slot_clock_skew_ms.cast_unsigned();
+        let words = [self.state_hash, self.slot_key_deletions_hash, from, to, self.size, offset];
+        write_u64s(words, &mut out);
         out.extend(self.db_mask.to_le_bytes());
-        for (database, part) in &self.values {
+        for (database, part) in &self.values_by_database {
             out.push(*database);
             part.write(&mut out);
         }
@@ -209,20 +220,28 @@ impl KeySummary {
 
     pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
-        let [hash, slot_removal_hash, from, to, size, skew_ms] = take_u64s(bytes)?;
-        let (db_mask, mut values) = (u16::from_le_bytes(take(bytes)?), Vec::new());
+        let [state_hash, slot_key_deletions_hash, from, to, size, slot_clock_skew_ms] =
+            take_u64s(bytes)?;
+        let (db_mask, mut values_by_database) = (u16::from_le_bytes(take(bytes)?), Vec::new());
         while let Some([database]) = take(bytes) {
-            values.push((database, ValueChunk::decode(bytes)?));
+            values_by_database.push((database, ValueChunk::decode(bytes)?));
         }
-        let (valid_interval, skew_ms) = ([from, to], skew_ms.cast_signed());
-        Some(Self { hash, slot_removal_hash, valid_interval, size, skew_ms, db_mask, values })
+        Some(Self {
+            state_hash,
+            slot_key_deletions_hash,
+            expiry_free_interval: [from, to],
+            size,
+            slot_clock_skew_ms: slot_clock_skew_ms.cast_signed(),
+            db_mask,
+            values_by_database,
+        })
     }
 }
 
 impl ValueChunk {
     /// Returns the chunk of a value at position `at`, and the position of the next chunk.
-    pub(super) fn new(entry: &Entry, at: DiffCursor) -> (Self, Option<DiffCursor>) {
-        let (form, bytes, next) = entry.encode_part(None, at, VALUE_CHUNK_BYTES);
+    pub(super) fn new(entry: &Entry, at: ValueDiffCursor) -> (Self, Option<ValueDiffCursor>) {
+        let (form, bytes, next) = entry.encode_next_part(None, at, VALUE_CHUNK_BYTES);
         let (expiry, flags) = (entry.expiry(), form.flags());
         (Self { expiry, flags, is_last: next.is_none(), bytes: bytes.into_owned() }, next)
     }

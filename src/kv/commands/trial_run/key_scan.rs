@@ -1,4 +1,4 @@
-//! Keyspace-wide commands in a trial run at the gateway, which locks all slots for them.
+//! Commands such as `SCAN` in a cross-group transaction that the gateway runs. It locks all slots for them.
 //!
 //! A script usually accesses the keys that a scan returns, page by page. So pages are read ahead, and their keys are
 //! fetched in batches.
@@ -23,22 +23,23 @@ use crate::commands::cross::replies::parse_strings;
 use crate::commands::keyspace::scan_page;
 use crate::commands::keyspace::slots::{SCANNED_KEYS_MAX, ScanArgs};
 
-/// How many keys are fetched per batch, and how far a `SCAN` or `KEYS` result is searched for a command's key.
+/// How many keys are fetched at once, and how many keys listed by `SCAN` or `KEYS` are searched to find the one that a
+/// later command uses.
 const FETCH_BATCH_KEYS: usize = 2_048;
-const LISTED_KEY_SEARCH_MAX: usize = 16_384;
+const KEYS_SEARCHED_IN_LISTING_MAX: usize = 16_384;
 
-/// The number of keys copied to the gateway at which a script that scans the keyspace discards the copies.
+/// A script that scans the keyspace copies keys to the gateway. At this many keys, the copies are discarded.
 const LOCAL_KEY_COPIES_MAX: usize = 16_384;
 
 #[derive(Default)]
 pub(super) struct KeyScanState {
-    /// The encoded database and options of the prefetched `SCAN`, and the last cursor returned to the script.
-    last_scan: (Vec<u8>, u64),
+    /// Where the script's `SCAN` stands: its encoded database and options, and the last cursor that it was given.
+    last_scan_args_and_cursor: (Vec<u8>, u64),
     /// The keys that were read ahead, each with the cursor after it, and the cursor after all of them.
     buffer: VecDeque<(u64, Vec<u8>)>,
     next_cursor: u64,
-    /// The number of table entries that the last read-ahead request for `SCAN` asked a slot range to examine.
-    scanned: u64,
+    /// How many hash table entries the last request that prefetched keys for `SCAN` was to examine.
+    last_scan_count: u64,
     /// The keys of the last `SCAN` or `KEYS` reply, starting at the first one not yet fetched.
     listed_keys: VecDeque<Vec<u8>>,
 }
@@ -63,7 +64,7 @@ impl KeyScanState {
         }
         let request =
             Scope::of(database).around(&call_of([&b"KEYSPACE"[..]].iter().chain(args.all)));
-        let range_starts = require_locked_ranges(run)?;
+        let range_starts = require_locked_slot_ranges(run)?;
         if !args.command.is_read() {
             for first in range_starts {
                 run.groups.add_write(first, &request, b"+OK\r\n", false);
@@ -77,7 +78,7 @@ impl KeyScanState {
         let queries: Queries =
             range_starts.into_iter().map(|first| (first, queries.clone())).collect();
         let replies =
-            run.groups.query(ReadSource::Scratch, queries)?.into_iter().flat_map(|it| it.1);
+            run.groups.query(ReadSource::KeyCopies, queries)?.into_iter().flat_map(|it| it.1);
         let replies = replies.collect::<Result<Vec<_>, _>>()?;
         run.check_memory(3 * replies.iter().map(Vec::len).sum::<usize>())?;
         if args.id() == Id::KEYS {
@@ -96,15 +97,16 @@ impl KeyScanState {
     ) -> Outcome {
         let (cursor, database) = (scan_page::parse_cursor(args[1])?, caller.scope.database);
         let count = ScanArgs::parse(&args[2..], caller.rules())?.count;
-        require_locked_ranges(run)?;
+        require_locked_slot_ranges(run)?;
         let scan = (Scope::of(database).around(&call_of(&args[2..])), cursor);
-        let continues = cursor != 0 && scan == self.last_scan;
+        let continues = cursor != 0 && scan == self.last_scan_args_and_cursor;
         if !continues || self.buffer.is_empty() {
-            self.scanned = if continues { (4 * self.scanned).min(SCANNED_KEYS_MAX) } else { count };
+            self.last_scan_count =
+                if continues { (4 * self.last_scan_count).min(SCANNED_KEYS_MAX) } else { count };
             self.buffer.clear();
             self.read_ahead(run, database, cursor, &args[2..])?;
         }
-        // A read stops at the end of its slot range, but scripts that scan once with a large `COUNT` expect all keys.
+        // Continue into the next slot range, because scripts that `SCAN` once with a large `COUNT` expect all keys.
         while self.buffer.len() < to_usize(count) && is_at_range_start(run, self.next_cursor) {
             self.read_ahead(run, database, self.next_cursor, &args[2..])?;
         }
@@ -116,7 +118,7 @@ impl KeyScanState {
         self.listed_keys =
             page.map(|(_, key)| key).filter(|key| !is_deleted(run, database, key)).collect();
         let next = last.filter(|_| !self.buffer.is_empty()).unwrap_or(self.next_cursor);
-        self.last_scan = (scan.0, next);
+        self.last_scan_args_and_cursor = (scan.0, next);
         scan_page::write_reply(next, self.listed_keys.iter().map(Vec::as_slice), reply)
     }
 
@@ -128,11 +130,11 @@ impl KeyScanState {
         options: &[&[u8]],
     ) -> Outcome {
         run.evict_keys(LOCAL_KEY_COPIES_MAX);
-        let head =
-            [QUERY_LIST_KEYS, &cursor.to_le_bytes(), &self.scanned.to_le_bytes(), &[database]];
-        let slot = run.groups.query_target_slot(scan_page::split_cursor(cursor).0);
+        let count = self.last_scan_count.to_le_bytes();
+        let head = [QUERY_LIST_KEYS, &cursor.to_le_bytes(), &count, &[database]];
+        let slot = run.groups.slot_receiving_queries_for(scan_page::split_cursor(cursor).0);
         let (mut replies, _) =
-            run.groups.query_remote_copy(slot, encode_query(&[&head, options].concat()))?;
+            run.groups.query_remote_key_copies(slot, encode_query(&[&head, options].concat()))?;
         let response = replies.pop().ok_or(MALFORMED)??;
         let mut rest = &response[..];
         self.next_cursor = take_word(&mut rest).ok_or(MALFORMED)?;
@@ -144,37 +146,38 @@ impl KeyScanState {
     /// Prefetches keys for a command. If `keys[0]` was returned by the last `SCAN` or `KEYS` and is not fetched yet,
     /// the keys that follow it in that listing are fetched too.
     pub(super) fn prefetch_listed_keys(&mut self, run: &mut Trial, keys: &[&[u8]]) -> Outcome {
-        if self.listed_keys.is_empty() || run.knows_key(keys[0]) {
+        if self.listed_keys.is_empty() || run.has_key_info(keys[0]) {
             return Ok(());
         }
-        let mut candidates = self.listed_keys.iter().take(LISTED_KEY_SEARCH_MAX);
+        let mut candidates = self.listed_keys.iter().take(KEYS_SEARCHED_IN_LISTING_MAX);
         let Some(at) = candidates.position(|it| it == keys[0]) else { return Ok(()) };
         self.listed_keys.drain(..at);
         run.evict_keys(2 * LOCAL_KEY_COPIES_MAX);
         let buffered = self.buffer.iter().map(|(_, key)| key);
         let next = self.listed_keys.iter().chain(buffered).take(FETCH_BATCH_KEYS);
         let all: Vec<_> = next.map(Vec::as_slice).chain(keys.iter().copied()).collect();
-        run.fetch(&all, Queries::new())
+        run.fetch_keys(&all, Queries::new())
     }
 }
 
-/// Returns the first slot of each locked range. If none are locked, aborts the run so that it restarts with the locks.
-fn require_locked_ranges(run: &Trial) -> Outcome<Vec<sunstar_base::Slot>> {
+/// Returns the first slot of each slot range that the transaction has locked. If it has locked none, aborts this
+/// attempt, so that the transaction restarts with all slots locked.
+fn require_locked_slot_ranges(run: &Trial) -> Outcome<Vec<sunstar_base::Slot>> {
     match &run.groups.config.slot_ranges {
         Some(ranges) => Ok(ranges.firsts().collect()),
         None => run.groups.link.await_gateway(Cue::Ranges).and(Err(MALFORMED)),
     }
 }
 
-/// Returns whether a cursor is at the boundary between two slot ranges.
+/// Returns whether a nonzero `SCAN` cursor points at the very start of one of the locked slot ranges.
 fn is_at_range_start(run: &Trial, cursor: u64) -> bool {
     let (slot, position) = scan_page::split_cursor(cursor);
-    cursor != 0 && position == 0 && run.groups.query_target_slot(slot) == slot
+    cursor != 0 && position == 0 && run.groups.slot_receiving_queries_for(slot) == slot
 }
 
 /// Returns whether the script has deleted a key after the key was prefetched.
 fn is_deleted(run: &mut Trial, database: u8, key: &[u8]) -> bool {
-    run.knows_key(key)
+    run.has_key_info(key)
         && run.remote_key_bytes(key).is_none()
         && run.local_entry(database, key).is_none()
 }

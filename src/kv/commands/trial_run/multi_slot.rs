@@ -14,13 +14,13 @@ use sunstar_base::scope::{Scope, database_of};
 use sunstar_base::{Rules, Slot};
 use sunstar_commands::{Command, Id};
 use sunstar_store::collection::{Collection, Kind};
-use sunstar_store::slots::LogContext;
+use sunstar_store::slots::LogEntryContext;
 use sunstar_store::table::{Entry, entry_cost};
 
-use super::format::{QUERY_RUN_ANY_SLOT, Response};
+use super::format::{QUERY_RUN_WITHOUT_SLOT_CHECK, Response};
 use super::participants::encode_query;
 use super::run::{Trial, empty_state};
-use super::value_transfer::{ValueLocation, remove_source, store_value, transfer_value};
+use super::value_transfer::{ValueLocation, encode_for_destination, remove_source, store_value};
 use crate::calls::arguments::is_arg;
 use crate::calls::failure::MALFORMED;
 use crate::calls::keyspace::DatabaseKey;
@@ -31,10 +31,10 @@ use crate::commands::keys::sort;
 use crate::state::State;
 
 /// The limit on set members looked up in one round trip.
-const MEMBER_LOOKUPS_MAX: usize = 16_384;
+const SET_LOOKUPS_PER_ROUND_MAX: usize = 16_384;
 
 /// The key version that marks the keys written by a command in the temporary tables. Other keys have version 0.
-const WRITTEN_KEY_VERSION: u64 = 1;
+const WRITTEN_KEY_MARKER_VERSION: u64 = 1;
 
 /// Temporary tables on which one multi-slot command runs at the gateway, with the transaction's timestamp.
 struct MultiSlotExecutor<'a> {
@@ -44,7 +44,8 @@ struct MultiSlotExecutor<'a> {
     is_in_script: bool,
 }
 
-/// Runs a command that needs whole values of several slots. `caller`: the keyspace of the gateway's trial run.
+/// Runs a command, such as `RENAME`, that needs the entire values of keys in different slots. `caller` is the keyspace
+/// in which the gateway runs the enclosing script or transaction.
 pub(super) fn run_multi_slot(
     run: &mut Trial,
     caller: &Keyspace<'_>,
@@ -52,7 +53,7 @@ pub(super) fn run_multi_slot(
     reply: &mut Reply,
 ) -> Outcome {
     let (database, (sources, targets)) = (caller.scope.database, args.read_and_written_keys());
-    let state = empty_state(Rules::NEWEST, run.groups.timestamp());
+    let state = empty_state(Rules::NEWEST, run.groups.timestamp_ms());
     let mut workspace =
         MultiSlotExecutor { run, state, database, is_in_script: caller.is_in_script };
     let has_one_slot = sources.iter().all(|key| Slot::of_key(key) == Slot::of_key(sources[0]));
@@ -65,10 +66,10 @@ pub(super) fn run_multi_slot(
                 && !sources.contains(&target)
                 && !is_nonlocal_sort(caller, args) =>
         {
-            workspace.store_remotely(&sources, target, args, reply)
+            workspace.run_store_at_source_slot(&sources, target, args, reply)
         }
         (Id::SORT | Id::SORT_RO, _) if is_remote => workspace.sort(&targets, args, reply),
-        _ => workspace.fetch_and_execute(&sources, &targets, args, reply),
+        _ => workspace.fetch_keys_and_execute(&sources, &targets, args, reply),
     }
 }
 
@@ -80,12 +81,13 @@ impl MultiSlotExecutor<'_> {
     }
 
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply) -> Outcome {
-        let context = LogContext { version: WRITTEN_KEY_VERSION, ..self.state.tables.context() };
+        let key_version = WRITTEN_KEY_MARKER_VERSION;
+        let context = LogEntryContext { key_version, ..self.state.tables.log_context() };
         self.state.tables.set_log_context(context);
         self.keyspace().dispatch(args, reply)
     }
 
-    /// Executes a single-key command on the trial run's own keys, not on the multi-slot command's temporary tables.
+    /// Runs a single-key command on the transaction's view of the key, bypassing this executor's scratch copies.
     fn run_on_key(&mut self, database: u8, all: &[&[u8]]) -> Response {
         self.run
             .execute(database, Args { command: Command::by_name(all[0]).ok_or(MALFORMED)?, all })
@@ -113,16 +115,16 @@ impl MultiSlotExecutor<'_> {
                 self.run.execution_context(from.key).now_ms(),
             ),
         };
-        let encoded = transfer_value(self.run, &source, to.key)?;
+        let encoded = encode_for_destination(self.run, &source, to.key)?;
         if args.id() != Id::COPY {
             remove_source(self.run, from, args)?;
         }
         store_value(self.run, to, encoded, args)
     }
 
-    /// Runs a command such as `SUNIONSTORE` on temporary key copies in the sources' slot, and transfers the result to
-    /// the target's slot. No other query reads the target key from those copies.
-    fn store_remotely(
+    /// Runs a command such as `SUNIONSTORE` where its source keys are, on temporary copies, and then sends the result
+    /// to the destination key's slot. Nothing else reads the temporary copy of the destination key.
+    fn run_store_at_source_slot(
         &mut self,
         sources: &[&[u8]],
         target: &[u8],
@@ -132,51 +134,54 @@ impl MultiSlotExecutor<'_> {
         let (run, target) = (&mut *self.run, DatabaseKey { database: self.database, key: target });
         let request =
             Scope { database: target.database, is_across: true }.around(&call_of(args.all));
-        run.groups.participant(run.groups.slot_of(sources[0])).keeps_scratch_copy = true;
-        let mut replies =
-            run.query_remote_copy(sources, encode_query(&[QUERY_RUN_ANY_SLOT, &[0; 8], &request]))?;
+        run.groups.participant(run.groups.slot_of(sources[0])).must_keep_scratch_copy = true;
+        let query = encode_query(&[QUERY_RUN_WITHOUT_SLOT_CHECK, &[0; 8], &request]);
+        let mut replies = run.query_remote_key_copies(sources, query)?;
         reply.push_raw(&replies.pop().ok_or(MALFORMED)??);
-        let encoded = transfer_value(run, &ValueLocation::Remote(sources[0], target), target.key)?;
+        let encoded =
+            encode_for_destination(run, &ValueLocation::Remote(sources[0], target), target.key)?;
         store_value(run, target, encoded, args)
     }
 
-    /// Runs a `SORT` of a large key. With `LIMIT`, the key's slot selects the elements, so only those are transferred.
+    /// Runs `SORT` on a large remote key. With `LIMIT`, the key's group sorts it and sends only the selected elements.
     fn sort(&mut self, targets: &[&[u8]], args: Args<'_>, reply: &mut Reply) -> Outcome {
         let is_set = self.run_on_key(self.database, &[b"TYPE", args[1]])? == b"+set\r\n";
-        let halves = sort::TwoStepSort::split(&self.keyspace(), args, is_set, MEMBER_LOOKUPS_MAX)?;
+        let count_max = SET_LOOKUPS_PER_ROUND_MAX;
+        let halves =
+            sort::SelectThenFetchSort::from_sort_args(&self.keyspace(), args, is_set, count_max)?;
         let Some(halves) = halves else {
-            return self.fetch_and_execute(&[args[1]], targets, args, reply);
+            return self.fetch_keys_and_execute(&[args[1]], targets, args, reply);
         };
-        let [select, finish] = [&halves.select_command, &halves.finish_command]
+        let [select, finish] = [&halves.select_command, &halves.fetch_command]
             .map(|words| words.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let mut page = Collection::new(Kind::List);
         for element in parse_strings(&self.run_on_key(self.database, &select)?) {
             page.insert(page.len(), &element);
         }
         self.keyspace().store_collection(args[1], page);
-        self.fetch_and_execute(&[], targets, Args { all: &finish, ..args }, reply)
+        self.fetch_keys_and_execute(&[], targets, Args { all: &finish, ..args }, reply)
     }
 
-    fn fetch_and_execute(
+    fn fetch_keys_and_execute(
         &mut self,
         sources: &[&[u8]],
         targets: &[&[u8]],
         args: Args<'_>,
         reply: &mut Reply,
     ) -> Outcome {
-        let base = self.superset_source(args.id(), sources);
+        let base = self.source_key_containing_result(args.id(), sources);
         let mut rest = sources.to_vec();
         rest.sort_unstable_by_key(|&key| (Some(key) != base, key));
         rest.dedup();
         for key in rest {
             match base.filter(|&base| base != key && self.run.remote_key_bytes(key).is_some()) {
-                Some(base) => self.load_common_members(key, base)?,
+                Some(base) => self.load_intersecting_members(key, base)?,
                 None => self.load_value(key)?,
             }
         }
         if matches!(args.id(), Id::SORT | Id::SORT_RO) {
             let named = sort::keys_of_patterns(&self.keyspace(), args)?;
-            // Skip the sorted key itself: it, or the part that `LIMIT` selects, is already in the temporary tables.
+            // Load the keys that `BY` and `GET` name. The key being sorted (or its `LIMIT` range) is loaded already.
             let named: Vec<_> =
                 named.iter().map(Vec::as_slice).filter(|it| *it != args[1]).collect();
             self.run.fetch_and_mark_used(self.database, &named)?;
@@ -190,17 +195,20 @@ impl MultiSlotExecutor<'_> {
         for key in targets {
             let entry = self.keyspace().entry(key).cloned();
             if entry.is_none() || is_key_written(entry.as_ref()) {
-                let location = ValueLocation::Local(entry, self.run.groups.timestamp());
-                let encoded = transfer_value(self.run, &location, key)?;
+                let location = ValueLocation::Local(entry, self.run.groups.timestamp_ms());
+                let encoded = encode_for_destination(self.run, &location, key)?;
                 store_value(self.run, DatabaseKey { database: self.database, key }, encoded, args)?;
             }
         }
         Ok(())
     }
 
-    /// Returns a source key that is a superset of the result: the first of a difference, or the smallest of an
-    /// intersection.
-    fn superset_source<'k>(&mut self, id: Id, sources: &[&'k [u8]]) -> Option<&'k [u8]> {
+    /// Returns the input set that contains the whole result: the first for a difference, the smallest for an intersection.
+    fn source_key_containing_result<'k>(
+        &mut self,
+        id: Id,
+        sources: &[&'k [u8]],
+    ) -> Option<&'k [u8]> {
         match id {
             Id::SDIFF | Id::SDIFFSTORE | Id::ZDIFF | Id::ZDIFFSTORE => sources.first().copied(),
             Id::SINTER
@@ -219,8 +227,8 @@ impl MultiSlotExecutor<'_> {
 
     fn load_value(&mut self, key: &[u8]) -> Outcome {
         self.run.download_key(key)?;
-        let lag_ms =
-            self.run.groups.timestamp().wrapping_sub(self.run.execution_context(key).now_ms());
+        let slot_time_ms = self.run.execution_context(key).now_ms();
+        let lag_ms = self.run.groups.timestamp_ms().wrapping_sub(slot_time_ms);
         if let Some(entry) = self.run.local_entry(self.database, key) {
             self.keyspace().store_copy(key, &entry, entry.expiry(), lag_ms.cast_signed());
         }
@@ -228,7 +236,7 @@ impl MultiSlotExecutor<'_> {
     }
 
     /// Copies into the temporary tables only the members of `key` that are also in `base`.
-    fn load_common_members(&mut self, key: &[u8], base: &[u8]) -> Outcome {
+    fn load_intersecting_members(&mut self, key: &[u8], base: &[u8]) -> Outcome {
         let (name, kind): (&[u8], _) = match &self.run_on_key(self.database, &[b"TYPE", key])?[..] {
             b"+none\r\n" => return Ok(()),
             b"+set\r\n" => (b"SMISMEMBER", Kind::Set),
@@ -243,29 +251,29 @@ impl MultiSlotExecutor<'_> {
         let members = members.filter(|it| matches!(it.kind(), Kind::Set | Kind::SortedSet));
         let members: Vec<_> = members.iter().flat_map(Collection::iter).map(|it| it.name).collect();
         let mut found = Collection::new(kind);
-        for chunk in members.chunks(MEMBER_LOOKUPS_MAX) {
+        for chunk in members.chunks(SET_LOOKUPS_PER_ROUND_MAX) {
             let response = self.run_on_key(self.database, &[&[name, key], chunk].concat())?;
             let lines = skip_line(&response).split(|&byte| byte == b'\n');
             for (member, line) in chunk.iter().zip(lines) {
-                add_member(&mut found, member, line.trim_ascii_end())?;
+                add_member_if_present(&mut found, member, line.trim_ascii_end())?;
             }
             self.keyspace().check_result_limits(&found)?;
         }
-        // A dummy member that is not in `base` keeps the key from being empty, without affecting the result.
+        // An empty set would count as a missing key, so add a dummy member, too long to match any member of `base`.
         let longest = members.iter().map(|it| it.len()).max().unwrap_or(0);
         let member_reply = if kind == Kind::Set { b":1" } else { b",0" };
-        add_member(&mut found, &vec![0; longest + 1], member_reply)?;
+        add_member_if_present(&mut found, &vec![0; longest + 1], member_reply)?;
         self.keyspace().store_collection(key, found);
         Ok(())
     }
 }
 
 fn is_key_written(entry: Option<&Entry>) -> bool {
-    entry.is_some_and(|it| it.meta().version == WRITTEN_KEY_VERSION)
+    entry.is_some_and(|it| it.meta().version == WRITTEN_KEY_MARKER_VERSION)
 }
 
 /// Adds a member to `found` if the reply of `SMISMEMBER` or `ZMSCORE` says that it exists.
-fn add_member(found: &mut Collection<'_>, member: &[u8], response: &[u8]) -> Outcome {
+fn add_member_if_present(found: &mut Collection<'_>, member: &[u8], response: &[u8]) -> Outcome {
     match response {
         b":1" => _ = found.add(member),
         [b',', score @ ..] => {

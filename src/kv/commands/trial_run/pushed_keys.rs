@@ -1,7 +1,7 @@
-//! Detects when a gateway's trial run of several clients' calls reads a key after pushing to it.
+//! Detects when a transaction that batches several clients' commands pushes to a key and then reads it.
 //!
-//! A client blocked on the key must be served in between, so a group rejects a shared commit plan that pushes to the
-//! key and uses it again (`blocking/awaited_keys.rs`). A plan lists only writes, so the read is recorded as a no-op write.
+//! A client blocked on the key must pop between the two, so the key's group rejects such a batch
+//! (`blocking/awaited_keys.rs`). The group is only sent the batch's writes, so the read is sent as a no-op write.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +11,24 @@ use sunstar_commands::Id;
 use super::run::Trial;
 use crate::calls::{Args, Outcome};
 
-/// The keys that a trial run may have pushed elements to, and has not read since.
+/// The keys that a transaction running at the gateway may have pushed elements to, and has not read since.
 #[derive(Default)]
 pub(super) struct PushedKeys(BTreeSet<Vec<u8>>);
 
 impl PushedKeys {
-    /// Tracks the keys of a command that is about to run. `is_planned`: if it writes, the commit replays it unchanged.
-    pub(super) fn track(&mut self, run: &mut Trial, args: Args<'_>, is_planned: bool) -> Outcome {
+    /// Remembers the keys that a command may push to, and records a later read of one as a no-op write, so the commit
+    /// sees it. `is_planned`: a write is sent to the commit as it is, and needs no such record.
+    pub(super) fn track_command_keys(
+        &mut self,
+        run: &mut Trial,
+        args: Args<'_>,
+        is_planned: bool,
+    ) -> Outcome {
         let reads = args.command.is_read();
         for key in args.keys().filter(|_| reads || !is_planned) {
             if self.0.remove(key) {
                 run.fetch_and_mark_used(0, &[key])?;
-                // `PEXPIREAT key 0 GT` is a write that never has an effect, so its reply is always 0.
+                // The commit lists only writes, so record this read as a no-op write, which always replies 0.
                 let request = call_of([&b"PEXPIREAT"[..], key, b"0", b"GT"]);
                 run.record_write(&[key], &request, b":0\r\n", false)?;
             }

@@ -12,7 +12,7 @@ use sunstar_base::scope::Scope;
 use sunstar_commands::Id;
 use sunstar_meter as meter;
 use sunstar_store::indexes::LockMode;
-use sunstar_store::slots::{LogContext, SlotTables};
+use sunstar_store::slots::{LogEntryContext, SlotTables};
 use sunstar_store::table::{Location, Name, entry_cost};
 use sunstar_txn::Answer;
 use sunstar_txn::encoding::{take_argument, take_word};
@@ -21,8 +21,8 @@ use sunstar_txn::envelope::{CoveredSlots, StepCall};
 use super::format::{
     KeySummary, QUERY_CACHED_REPLY, QUERY_CHECK_KEY, QUERY_CHECK_WATCH, QUERY_DESCRIBE_KEY,
     QUERY_FETCH_KEY, QUERY_LIST_KEYS, QUERY_LOAD_KEY, QUERY_LOAD_UPLOADED_VALUE,
-    QUERY_RUN_ANY_SLOT, QUERY_RUN_COMMAND, QUERY_VALUE_CHUNK, QueryHeader, REPLAY, ReplyHeader,
-    Response, ValueChunk, hash_key, write_response,
+    QUERY_REPLAY_WRITES, QUERY_RUN_COMMAND, QUERY_RUN_WITHOUT_SLOT_CHECK, QUERY_VALUE_CHUNK,
+    QueryHeader, QueryResponseHeader, Response, ValueChunk, key_state_hash, write_response,
 };
 use crate::calls::call::Call;
 use crate::calls::failure::{Failure, MALFORMED, unknown_command};
@@ -30,7 +30,7 @@ use crate::calls::memory::to_usize;
 use crate::calls::{Args, Keyspace, Outcome, Reply, atomicity};
 use crate::commands::cross::answers::write_answer;
 use crate::commands::cross::participant::begin;
-use crate::commands::cross::prepared::RNG_BITS_PER_REQUEST;
+use crate::commands::cross::prepared::LOG2_RNG_DRAWS_PER_REQUEST;
 use crate::commands::cross::transfers;
 use crate::commands::cross::txn_step::TxnStep;
 use crate::commands::keyspace::scan_page::ScanPage;
@@ -39,19 +39,19 @@ use crate::commands::transactions::{once, watch};
 use crate::state::State;
 use crate::state::scratch_copies::ScratchCopy;
 
-/// The failure of a query whose trial run must be retried. It produces an empty response.
+/// The error for a query after which the gateway must rerun its transaction. It is sent as an empty response.
 const STALE_QUERY_ERROR: Failure = Failure::SlotNotServed;
 
-/// The state of a slot while it answers one batch of queries from a gateway's trial run.
+/// Answers one batch of queries about a slot's keys, for a gateway that runs a transaction on copies of them.
 struct QueryHandler<'a> {
     header: QueryHeader,
     scratch_copy: &'a mut ScratchCopy,
-    /// The slot range, starting at this slot, that the trial run has locked for keyspace-wide commands.
+    /// The slots, from this one on, that the gateway's transaction has locked for commands such as `KEYS`.
     locked_range: Option<RangeInclusive<Slot>>,
     work_used: u64,
 }
 
-/// Validates and answers a batch of queries (`ASK`) from a gateway's trial run.
+/// Answers the key queries (`ASK`) that a gateway sends while it tries out a cross-group script or transaction.
 pub(crate) fn handle_queries(
     space: &mut Keyspace<'_>,
     step: &StepCall<'_>,
@@ -60,24 +60,26 @@ pub(crate) fn handle_queries(
     if !space.rules().has_rehearsals() {
         return Err(unknown_command(&[b"ASK"]));
     }
-    let StepCall::TrialRead(step_header, mut body, extent) = *step else { return Err(MALFORMED) };
+    let StepCall::ReadForTrialRun(step_header, mut body, extent) = *step else {
+        return Err(MALFORMED);
+    };
     let txn_step = TxnStep::new(step_header, space.rules());
     let header = QueryHeader::decode(&mut body).ok_or(MALFORMED)?;
     if header.request_count == 0 {
-        // Request number 0 discards the trial run's old temporary key copies. Gateways rely on this to free them, so do
-        // it before any lock check.
-        space.state().scratch_copies.borrow_mut().take(header.copy_id);
+        // A query numbered 0 starts afresh, so drop the key copies kept for the gateway's earlier queries. Gateways
+        // also send one just to free those copies, so do this before a lock check can return early.
+        space.state().scratch_copies.borrow_mut().take(header.scratch_copy_id);
     }
     let Some(mut prepared) = begin(space, &txn_step, CoveredSlots::Slot, reply)? else {
         return Ok(());
     };
-    let kept = space.state().scratch_copies.borrow_mut().take(header.copy_id);
+    let kept = space.state().scratch_copies.borrow_mut().take(header.scratch_copy_id);
     let mut scratch = kept.unwrap_or_default();
     let mut response = Err(STALE_QUERY_ERROR);
     if scratch.served_request_count == header.request_count
-        && prepared.last_slot.is_none() == (extent == CoveredSlots::Slot)
+        && prepared.locked_range_end.is_none() == (extent == CoveredSlots::Slot)
     {
-        let locked_range = prepared.last_slot.map(|last| space.slot..=last);
+        let locked_range = prepared.locked_range_end.map(|last| space.slot..=last);
         let mut handler =
             QueryHandler { header, scratch_copy: &mut scratch, locked_range, work_used: 0 };
         let usage;
@@ -85,8 +87,8 @@ pub(crate) fn handle_queries(
             handler.answer_queries(space, body)
         });
         if let Some(refusal) = txn_step.validate(space, &mut prepared, usage, false) {
-            // Keep the temporary key copies for a retry of the request: the lock conflict concerns only the real keys.
-            retain_key_copies(space, header, scratch);
+            // The real keys are locked, but this run's private copies of them are still valid. Keep those for the retry.
+            retain_scratch_copy(space, header, scratch);
             return txn_step.refuse(space, refusal, reply);
         }
     } else if scratch.served_request_count == header.request_count.wrapping_add(1) {
@@ -96,14 +98,14 @@ pub(crate) fn handle_queries(
     match response {
         Ok(response) => {
             reply.push_raw(&response);
-            if header.keep_copy || header.has_more || scratch.next_chunk_cursor.is_some() {
+            if header.keeps_scratch_copy || header.has_more || scratch.next_chunk_cursor.is_some() {
                 let fragment = if header.has_more { body } else { &[] };
                 let repeats = scratch.served_request_count != header.request_count;
-                scratch.query_fragments.truncate(if header.has_more { usize::MAX } else { 0 });
-                scratch.query_fragments.extend_from_slice(if repeats { &[] } else { fragment });
+                scratch.partial_query_bytes.truncate(if header.has_more { usize::MAX } else { 0 });
+                scratch.partial_query_bytes.extend_from_slice(if repeats { &[] } else { fragment });
                 (scratch.served_request_count, scratch.last_response) =
                     (header.request_count.wrapping_add(1), response);
-                retain_key_copies(space, header, scratch);
+                retain_scratch_copy(space, header, scratch);
             }
             Ok(())
         }
@@ -112,9 +114,10 @@ pub(crate) fn handle_queries(
     }
 }
 
-fn retain_key_copies(space: &Keyspace<'_>, header: QueryHeader, scratch: Box<ScratchCopy>) {
+fn retain_scratch_copy(space: &Keyspace<'_>, header: QueryHeader, scratch: Box<ScratchCopy>) {
     if scratch.served_request_count > 0 {
-        space.state().scratch_copies.borrow_mut().insert(header.copy_id, scratch, space.tables());
+        let mut copies = space.state().scratch_copies.borrow_mut();
+        copies.insert(header.scratch_copy_id, scratch, space.tables());
     }
 }
 
@@ -122,7 +125,7 @@ impl QueryHandler<'_> {
     /// Runs the queries and returns the encoded response. Stops after the first query that exceeds a limit.
     fn answer_queries(&mut self, space: &mut Keyspace<'_>, fragment: &[u8]) -> Response {
         let joined;
-        let mut queries = match &self.scratch_copy.query_fragments[..] {
+        let mut queries = match &self.scratch_copy.partial_query_bytes[..] {
             _ if self.header.has_more => &[],
             [] => fragment,
             earlier => {
@@ -145,11 +148,15 @@ impl QueryHandler<'_> {
                 break;
             }
         }
-        let (unix_ms, wall_offset_ms, mut body) =
-            (space.unix_ms(), space.wall_offset_ms(), Vec::new());
-        let (work_max, reply_max) = (space.limits.work_max, space.limits.long_reply_max as u64);
-        ReplyHeader { unix_ms, wall_offset_ms, work_max, work_used: self.work_used, reply_max }
-            .encode(&mut body);
+        let header = QueryResponseHeader {
+            unix_ms: space.unix_ms(),
+            log_to_wall_ms: space.log_to_wall_ms(),
+            work_max: space.limits.work_max,
+            work_used: self.work_used,
+            reply_max: space.limits.long_reply_max as u64,
+        };
+        let mut body = Vec::new();
+        header.encode(&mut body);
         body.extend_from_slice(&replies);
         Ok(body)
     }
@@ -167,10 +174,10 @@ impl QueryHandler<'_> {
                 // unknown here.
                 if tables.tracks_usage() {
                     for (database, _) in tables.find_in_dbs(Slot::of_key(key), key) {
-                        let name = Name { database, ..Name::of_key(key) };
+                        let name = Name { database, ..Name::of_user_key(key) };
                         tables.touch(Location { slot: Slot::of_key(key), hash: name.hash() }, name);
                     }
-                    tables.protect_key(Slot::of_key(key), key);
+                    tables.protect_key_from_eviction(Slot::of_key(key), key);
                 }
                 describe_key(space, key, number(bytes_max)?)
             }
@@ -192,41 +199,44 @@ impl QueryHandler<'_> {
                 Ok(reply.into_bytes())
             }
             [QUERY_CACHED_REPLY, ..] => Ok(Vec::new()),
-            [QUERY_LOAD_KEY, key, version] if hash_key(tables, key) == number(version)? => {
-                let copy = self.tables(space);
+            [QUERY_LOAD_KEY, key, version] if key_state_hash(tables, key) == number(version)? => {
+                let copy = self.scratch_slot_tables(space);
                 for (database, entry) in tables.find_in_dbs(Slot::of_key(key), key) {
-                    let name = Name { database, ..Name::of_key(key) };
-                    copy.raw_cursor(Slot::of_key(key), name).put_copy(entry, 0, entry.expiry());
+                    let name = Name { database, ..Name::of_user_key(key) };
+                    let mut cursor = copy.raw_cursor(Slot::of_key(key), name);
+                    cursor.copy_value_from(entry, 0, entry.expiry());
                 }
                 return Ok(None);
             }
-            [QUERY_LOAD_UPLOADED_VALUE, name] if let Some(entry) = space.record(name) => {
-                self.tables(space).raw_cursor(slot, Name::of_record(name)).put_copy(entry, 0, 0);
+            [QUERY_LOAD_UPLOADED_VALUE, name] if let Some(entry) = space.internal_record(name) => {
+                let copy = self.scratch_slot_tables(space);
+                copy.raw_cursor(slot, Name::of_internal_record(name)).copy_value_from(entry, 0, 0);
                 return Ok(None);
             }
             [QUERY_LOAD_KEY | QUERY_LOAD_UPLOADED_VALUE, ..] => Err(STALE_QUERY_ERROR),
-            [REPLAY, first, mut writes] => {
+            [QUERY_REPLAY_WRITES, first, mut writes] => {
                 for ordinal in number(first)?.. {
                     let Some(write) = take_argument(&mut writes) else { break };
                     space.start_work_meter();
                     // This write already succeeded in the gateway's trial run, so an error means that a key has changed
                     // since.
-                    self.with_key_copies(space, |copy| execute_request(copy, ordinal, write))
+                    self.run_on_key_copies(space, |copy| execute_request(copy, ordinal, write))
                         .map_err(|it| if it.is_limit_error() { it } else { STALE_QUERY_ERROR })?;
                 }
                 return Ok(None);
             }
-            [name @ (QUERY_RUN_COMMAND | QUERY_RUN_ANY_SLOT), ordinal, request] => {
+            [name @ (QUERY_RUN_COMMAND | QUERY_RUN_WITHOUT_SLOT_CHECK), ordinal, request] => {
                 let ordinal = number(ordinal)?;
-                let response = self.with_key_copies(space, |copy| {
-                    copy.slot_range.take_if(|_| name == QUERY_RUN_ANY_SLOT);
+                let response = self.run_on_key_copies(space, |copy| {
+                    copy.slot_range.take_if(|_| name == QUERY_RUN_WITHOUT_SLOT_CHECK);
                     execute_request(copy, ordinal, request)
                 });
                 self.work_used += meter::used();
                 response
             }
             [QUERY_DESCRIBE_KEY, key, bytes_max] => {
-                Ok(KeySummary::new(self.tables(space), slot, key, number(bytes_max)?).to_bytes())
+                let copy = self.scratch_slot_tables(space);
+                Ok(KeySummary::new(copy, slot, key, number(bytes_max)?).to_bytes())
             }
             [QUERY_VALUE_CHUNK, key, &[database]] => {
                 Ok(self.next_value_chunk(space, key, database))
@@ -235,7 +245,7 @@ impl QueryHandler<'_> {
                 let mut search = ScanArgs::parse(options, space.rules())?;
                 search.count = number(count)?;
                 let cursor = number(cursor)?;
-                let response = self.with_key_copies(space, |copy| {
+                let response = self.run_on_key_copies(space, |copy| {
                     copy.in_database(database, |copy| encode_scan_page(copy, cursor, &search))
                 });
                 self.work_used += meter::used();
@@ -246,32 +256,33 @@ impl QueryHandler<'_> {
         response.map(Some)
     }
 
-    fn tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
+    fn scratch_slot_tables(&mut self, space: &Keyspace<'_>) -> &mut SlotTables {
         self.scratch_copy.tables.get_or_insert_with(|| {
             let has_range = self.locked_range.is_some();
             let mut tables =
                 if has_range { space.tables().scratch_copy() } else { SlotTables::new_scratch() };
-            tables.set_log_context(LogContext { rules: space.rules(), ..LogContext::default() });
+            let rules = space.rules();
+            tables.set_log_context(LogEntryContext { rules, ..LogEntryContext::default() });
             tables
         })
     }
 
-    /// Runs `work` on the temporary key copies kept for a gateway's trial run, at that run's timestamp.
-    fn with_key_copies<T>(
+    /// Runs `work` on the temporary key copies kept for a transaction that a gateway is running, at its timestamp.
+    fn run_on_key_copies<T>(
         &mut self,
         space: &Keyspace<'_>,
         work: impl FnOnce(&mut Keyspace<'_>) -> T,
     ) -> T {
-        self.tables(space);
+        self.scratch_slot_tables(space);
         let mut state =
             State::from_tables(self.scratch_copy.tables.take().expect("they were just made"));
-        let mut copy =
-            Keyspace::for_write(&mut state, space.dispatcher, space.slot, space.call_context());
+        let bounds = space.call_context();
+        let mut copy = Keyspace::for_write(&mut state, space.dispatcher, space.slot, bounds);
         (copy.chunk_owner, copy.scope.is_across) = (space.chunk_owner, self.locked_range.is_some());
         copy.slot_range.clone_from(&self.locked_range);
-        // The temporary key copies kept for other trial runs count against the same memory budget.
+        // Count the key copies kept for other cross-group transactions as used memory, since all share one budget.
         copy.working_memory_bytes = to_usize(space.state().scratch_copies.borrow().bytes());
-        let result = self.header.context.run_within(&mut copy, work);
+        let result = self.header.execution_context.run_in_context(&mut copy, work);
         drop(copy);
         self.scratch_copy.tables = Some(state.tables);
         result
@@ -280,10 +291,10 @@ impl QueryHandler<'_> {
     /// Returns the next chunk of a key's value; empty if the key does not exist. From cluster version 6 on, the whole
     /// value's size in memory follows the chunk.
     fn next_value_chunk(&mut self, space: &Keyspace<'_>, key: &[u8], database: u8) -> Vec<u8> {
-        space.tables().protect_key(Slot::of_key(key), key);
+        space.tables().protect_key_from_eviction(Slot::of_key(key), key);
         let (at, mut bytes) =
             (self.scratch_copy.next_chunk_cursor.take().unwrap_or_default(), Vec::new());
-        let mut entries = self.tables(space).find_in_dbs(Slot::of_key(key), key);
+        let mut entries = self.scratch_slot_tables(space).find_in_dbs(Slot::of_key(key), key);
         let entry = entries.find(|it| it.0 == database).map(|it| it.1);
         let found = entry.map(|entry| (ValueChunk::new(entry, at), entry_cost(entry).actual));
         drop(entries);
@@ -298,12 +309,12 @@ impl QueryHandler<'_> {
     }
 }
 
-/// Executes a request and returns its reply. It gets the same random numbers as the slot's `ordinal`-th write will get
-/// at commit, so that both runs agree.
+/// Executes a request ahead of the commit and returns its reply. The request gets the same random numbers as it will at
+/// commit, as the slot's `ordinal`-th write, so that both executions have the same result.
 pub(super) fn execute_request(space: &mut Keyspace<'_>, ordinal: u64, request: &[u8]) -> Response {
     let args = arguments_of(request).ok_or(MALFORMED)?;
-    space.set_rng_position(ordinal << RNG_BITS_PER_REQUEST);
-    let mut reply = space.inner_reply(Vec::new());
+    space.set_random_numbers_drawn(ordinal << LOG2_RNG_DRAWS_PER_REQUEST);
+    let mut reply = space.new_nested_reply(Vec::new());
     let outcome = transfers::run_request(space, Call::from_args(space, &args), &mut reply);
     atomicity::check_call_limits(space, reply.len()).and(outcome)?;
     Ok(reply.into_bytes())
@@ -317,8 +328,8 @@ fn describe_key(space: &Keyspace<'_>, key: &[u8], bytes_max: u64) -> Response {
     Ok(KeySummary::new(space.tables(), space.slot, key, bytes_max).to_bytes())
 }
 
-/// Checks whether the key or its fields have expired at the time of the read. If so, the read waits for log time to
-/// catch up.
+/// Looks up the expiry of the key and its hash fields only for the side effect: if any expired after the last log
+/// entry's timestamp, the read's reply is held until a newer entry is logged.
 fn check_read_expiry(space: &Keyspace<'_>, key: &[u8]) {
     let (slot, tables) = (space.slot, space.tables());
     for (_, entry) in tables.find_in_dbs(slot, key).filter(|it| !tables.is_expired(slot, it.1)) {

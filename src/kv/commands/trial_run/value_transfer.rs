@@ -2,18 +2,18 @@
 
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
-use sunstar_store::collection::DiffCursor;
-use sunstar_store::table::records::staged_value_name;
+use sunstar_store::collection::ValueDiffCursor;
+use sunstar_store::table::records::temp_txn_value_record_name;
 use sunstar_store::table::{Entry, entry_cost};
 use sunstar_txn::rehearsal::Cue;
 
 use super::format::{PREPARE_CHUNK_TAG, QUERY_LOAD_UPLOADED_VALUE, ValueChunk};
-use super::participants::{STALE_RUN_ERROR, push_query};
+use super::participants::{RESTART_RUN_ERROR, push_query};
 use super::run::{Trial, run_unmetered};
 use crate::calls::keyspace::DatabaseKey;
 use crate::calls::{Args, Outcome};
 use crate::commands::cross::transfers::{
-    REMOVE_SOURCE_REQUEST, STORE_VALUE_REQUEST, UPLOADED_VALUE_ENCODING,
+    REMOVE_KEY_REQUEST, STORE_VALUE_REQUEST, UPLOADED_VALUE_ENCODING,
 };
 
 const OK_REPLY: &[u8] = b"+OK\r\n";
@@ -21,29 +21,31 @@ const OK_REPLY: &[u8] = b"+OK\r\n";
 pub(super) enum ValueLocation<'a> {
     /// The value is held at the gateway. Also carries the current time on the clock that the value's expiries use.
     Local(Option<Entry>, u64),
-    /// The value is among a slot's temporary key copies. Holds a key of that slot, and the value's database and key.
+    /// The value is not at the gateway, but in the temporary copies of keys that a slot keeps for this transaction. The
+    /// fields are a key that identifies the slot, and the value's database and key.
     Remote(&'a [u8], DatabaseKey<'a>),
 }
 
-/// A value as it is sent to its new slot.
+/// A key's value and expiry, encoded for transfer to the slot of a command's destination key.
 #[derive(Default)]
 pub(super) struct EncodedValue {
-    /// The source slot's time, and the value's expiry on that clock.
-    clock_and_expiry: [u64; 2],
+    /// The current time and the value's expiry time, both by the clock of the slot that the value is copied from.
+    source_time_and_expiry: [u64; 2],
     encoding: Vec<u8>,
     value: Vec<u8>,
     total_bytes: u64,
 }
 
-/// Encodes a value for the slot of `target`. A large value is staged in that slot, so the gateway holds one part at a time.
-pub(super) fn transfer_value(
+/// Encodes a value for storing at the key `target`. A large value is uploaded to that key's slot in chunks, so that the
+/// gateway never holds all of it.
+pub(super) fn encode_for_destination(
     run: &mut Trial,
     source: &ValueLocation<'_>,
     target: &[u8],
 ) -> Outcome<EncodedValue> {
-    let (slot, mut at) = (run.groups.slot_of(target), Some(DiffCursor::default()));
+    let (slot, mut at) = (run.groups.slot_of(target), Some(ValueDiffCursor::default()));
     let (number, mut encoded) =
-        (run.groups.participant(slot).staged_value_count, EncodedValue::default());
+        (run.groups.participant(slot).uploaded_value_count, EncodedValue::default());
     loop {
         let is_first = encoded.encoding.is_empty();
         let (part, now_ms) = match source {
@@ -61,7 +63,7 @@ pub(super) fn transfer_value(
             return Ok(encoded);
         };
         sunstar_meter::charge_bytes(0, bytes.len());
-        (encoded.clock_and_expiry, encoded.total_bytes) =
+        (encoded.source_time_and_expiry, encoded.total_bytes) =
             ([now_ms, expiry], encoded.total_bytes + bytes.len() as u64);
         if is_first && is_last {
             return Ok(EncodedValue { encoding: vec![flags], value: bytes, ..encoded });
@@ -71,14 +73,14 @@ pub(super) fn transfer_value(
             head.extend(cost.to_le_bytes());
         }
         let body = call_of([PREPARE_CHUNK_TAG, &head, &[flags], &bytes]);
-        if !run.groups.round_trip(Cue::Stage(slot, body))?.is_empty() {
-            run.groups.is_stale = true;
-            return Err(STALE_RUN_ERROR);
+        if !run.groups.await_round_trip(Cue::Stage(slot, body))?.is_empty() {
+            run.groups.must_restart_run = true;
+            return Err(RESTART_RUN_ERROR);
         }
         encoded.encoding = UPLOADED_VALUE_ENCODING.to_vec();
         if is_last {
-            run.groups.participant(slot).staged_value_count += 1;
-            let value = staged_value_name(run.groups.config.nonce, number);
+            run.groups.participant(slot).uploaded_value_count += 1;
+            let value = temp_txn_value_record_name(run.groups.config.nonce, number);
             return Ok(EncodedValue { value, ..encoded });
         }
     }
@@ -88,7 +90,7 @@ pub(super) fn transfer_value(
 pub(super) fn store_value(
     run: &mut Trial,
     target: DatabaseKey<'_>,
-    EncodedValue { clock_and_expiry, encoding, value, total_bytes }: EncodedValue,
+    EncodedValue { source_time_and_expiry, encoding, value, total_bytes }: EncodedValue,
     args: Args<'_>,
 ) -> Outcome {
     if encoding == UPLOADED_VALUE_ENCODING {
@@ -97,19 +99,19 @@ pub(super) fn store_value(
         push_query(key_loads, &[QUERY_LOAD_UPLOADED_VALUE, &value]);
     }
     if encoding == UPLOADED_VALUE_ENCODING || run.remote_key_bytes(target.key).is_some() {
-        run.drop_local_copy(target.key, total_bytes);
+        run.drop_local_key_copy(target.key, total_bytes);
     }
-    let clock_and_expiry = clock_and_expiry.map(u64::to_le_bytes);
+    let source_time_and_expiry = source_time_and_expiry.map(u64::to_le_bytes);
     let request =
-        [STORE_VALUE_REQUEST, target.key, clock_and_expiry.as_flattened(), &encoding, &value];
+        [STORE_VALUE_REQUEST, target.key, source_time_and_expiry.as_flattened(), &encoding, &value];
     record_write_for_commit(run, target, &request, args)
 }
 
 pub(super) fn remove_source(run: &mut Trial, source: DatabaseKey<'_>, args: Args<'_>) -> Outcome {
-    record_write_for_commit(run, source, &[REMOVE_SOURCE_REQUEST, source.key], args)
+    record_write_for_commit(run, source, &[REMOVE_KEY_REQUEST, source.key], args)
 }
 
-/// Records a write for the commit. Its reply is always `OK`, so it needs no round trip even for a remote key.
+/// Queues a write to run when the transaction commits. It always replies `OK`, so the key's group is not asked now.
 fn record_write_for_commit(
     run: &mut Trial,
     target: DatabaseKey<'_>,

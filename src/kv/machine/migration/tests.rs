@@ -4,18 +4,18 @@ use sunstar_base::{GroupId, Sequence, SessionId, SlotSet, WallTime};
 use sunstar_store::table::CHUNK_LEN;
 
 use super::*;
-use crate::{Answer, Operation, PieceError, Restorer, SlotPieces, Status, WrongSlot};
+use crate::{Answer, Operation, Restorer, SlotChunkError, SlotChunkProducer, Status, WrongSlot};
 
 struct TestGroup {
     machine: Machine,
     session: SessionId,
-    sequence: u64,
+    last_command_sequence: u64,
 }
 
 impl TestGroup {
     fn new(id: u32, served: &SlotSet) -> Self {
         let (machine, session) = Machine::new(GroupId(id), served).with_session(WallTime(1));
-        Self { machine, session, sequence: 0 }
+        Self { machine, session, last_command_sequence: 0 }
     }
 
     fn entry(&mut self) -> &mut Machine {
@@ -23,8 +23,8 @@ impl TestGroup {
     }
 
     fn execute(&mut self, operation: Operation<'_>) -> Answer {
-        self.sequence += 1;
-        self.apply_with_sequence(self.sequence, operation)
+        self.last_command_sequence += 1;
+        self.apply_with_sequence(self.last_command_sequence, operation)
     }
 
     fn apply_with_sequence(&mut self, sequence: u64, operation: Operation<'_>) -> Answer {
@@ -77,7 +77,7 @@ struct RandomMigration {
     key_count: u32,
     /// The ID of the running slot import, and the newest snapshot of the slot that it has received or is receiving.
     current_import: Option<(Index, SlotExport)>,
-    remaining_chunks: Option<SlotPieces>,
+    remaining_chunks: Option<SlotChunkProducer>,
     is_round_done: bool,
 }
 
@@ -136,7 +136,7 @@ impl RandomMigration {
             return self.begin_import();
         };
         let about_bytes = self.rng.usize(..900);
-        let chunk = self.remaining_chunks.as_mut().and_then(|round| round.next_piece(about_bytes));
+        let chunk = self.remaining_chunks.as_mut().and_then(|round| round.next_chunk(about_bytes));
         self.is_round_done = chunk.is_none();
         if let Some(chunk) = chunk {
             let import = self.target.entry().import_chunk(&chunk).expect("the next one");
@@ -150,7 +150,7 @@ impl RandomMigration {
         let SlotState::Arriving(import) = self.target.machine.slot_state(test_slot()) else {
             panic!("{:?}", self.target.machine.slot_state(test_slot()))
         };
-        assert!(import.round_done);
+        assert!(import.is_round_done);
         assert_eq!(import.hash, newest.content_hash());
         let export = self.source.machine.export_slot(test_slot()).expect("served or frozen");
         let round = export.changes_since(newest, *import_id, import.next);
@@ -170,7 +170,8 @@ impl RandomMigration {
         let (import_id, export) = self.current_import.take().expect("it has come");
         self.source.check_invariants();
         self.target.check_invariants();
-        self.target.entry().serve_slot(test_slot(), import_id).expect("all of it has come");
+        let target = self.target.entry();
+        target.serve_imported_slot(test_slot(), import_id).expect("all of it has come");
         self.source.entry().drop_slot(test_slot(), frozen).expect("frozen");
         let here = self.target.machine.export_slot(test_slot()).expect("served");
         assert_eq!(here.content_hash(), export.content_hash());
@@ -217,7 +218,7 @@ fn incremental_round_sends_only_changed_keys() {
         source.put(format!("{{tag}}{key}").as_bytes(), b"a value of some length");
     }
     let earlier = source.machine.export_slot(test_slot()).expect("served");
-    let none = earlier.changes_since(&earlier, Index(1), 0).next_piece(1 << 20);
+    let none = earlier.changes_since(&earlier, Index(1), 0).next_chunk(1 << 20);
     assert_eq!(none.expect("one without records").len(), 45);
     source.put(b"{tag}7", b"changed");
     source.put(b"{tag}8", b"a value of some length");
@@ -225,12 +226,12 @@ fn incremental_round_sends_only_changed_keys() {
     source.put(b"{tag}new", b"new");
     let later = source.machine.export_slot(test_slot()).expect("served");
     let mut round = later.changes_since(&earlier, Index(1), 4);
-    let chunk = round.next_piece(1 << 20).expect("the changes");
-    assert_eq!(round.next_piece(1 << 20), None);
-    let chunk = Piece::parse(&chunk).expect("a piece");
+    let chunk = round.next_chunk(1 << 20).expect("the changes");
+    assert_eq!(round.next_chunk(1 << 20), None);
+    let chunk = SlotChunk::parse(&chunk).expect("a piece");
     assert_eq!((chunk.header.sequence, chunk.header.is_last), (4, true));
     let mut changes: Vec<_> = chunk
-        .changes()
+        .entry_changes()
         .map(|change| match change {
             EntryChange::Put { name, value, .. } => (name.key, Some(value)),
             EntryChange::Remove { name } => (name.key, None),
@@ -255,7 +256,7 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     let slot = test_slot();
     assert_eq!(target.machine.export_slot(slot).err().map(state), Some(absent));
     assert_eq!(target.entry().freeze_slot(slot).map_err(state), Err(absent));
-    assert_eq!(target.entry().serve_slot(slot, Index(1)).map_err(state), Err(absent));
+    assert_eq!(target.entry().serve_imported_slot(slot, Index(1)).map_err(state), Err(absent));
     assert_eq!(target.entry().restart_import(slot, Index(1)).map_err(state), Err(absent));
     assert_eq!(target.entry().drop_slot(slot, Index(1)), Ok(()));
     assert_eq!(source.entry().begin_import(slot).map_err(state), Err(SlotState::Served));
@@ -267,14 +268,14 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     let stale = Err(SlotError::StaleMigration { slot, named: first, since });
     assert_eq!(target.entry().restart_import(slot, first).map(|_| ()), stale);
     assert_eq!(target.entry().drop_slot(slot, first), stale);
-    assert_eq!(target.entry().serve_slot(slot, first), stale);
+    assert_eq!(target.entry().serve_imported_slot(slot, first), stale);
     let missing = Err(SlotError::MigrationIncomplete { slot });
-    assert_eq!(target.entry().serve_slot(slot, since), missing);
+    assert_eq!(target.entry().serve_imported_slot(slot, since), missing);
 
     // Even with all chunks imported, the target cannot serve the slot until the source has frozen it.
     let open = source.machine.export_slot(slot).expect("served");
-    target.machine.import_chunk_per_entry(&mut open.all_chunks(since), 1);
-    assert_eq!(target.entry().serve_slot(slot, since), missing);
+    target.machine.import_slot_chunks(&mut open.all_chunks(since), 1);
+    assert_eq!(target.entry().serve_imported_slot(slot, since), missing);
     assert_eq!(target.machine.get(b"{tag}1"), Err(WrongSlot), "nothing is read yet");
     let refused = target.machine.export_slot(slot).err().map(state);
     assert!(matches!(refused, Some(SlotState::Arriving(_))), "{refused:?}");
@@ -285,9 +286,9 @@ fn migration_steps_are_idempotent_and_rejected_out_of_order() {
     assert_eq!(source.machine.get(b"{tag}1"), Err(WrongSlot));
     let last = source.machine.export_slot(slot).expect("frozen");
     let SlotState::Arriving(import) = target.machine.slot_state(slot) else { panic!("arriving") };
-    target.machine.import_chunk_per_entry(&mut last.changes_since(&open, since, import.next), 1);
-    target.entry().serve_slot(slot, since).expect("it has arrived");
-    assert_eq!(target.entry().serve_slot(slot, since), Ok(()));
+    target.machine.import_slot_chunks(&mut last.changes_since(&open, since, import.next), 1);
+    target.entry().serve_imported_slot(slot, since).expect("it has arrived");
+    assert_eq!(target.entry().serve_imported_slot(slot, since), Ok(()));
     assert_eq!(target.machine.get(b"{tag}1"), Ok(Some(&b"one"[..])));
     assert_eq!(target.put(b"{tag}1", b"two"), Status::Ok);
 
@@ -310,23 +311,23 @@ fn only_the_next_expected_chunk_is_imported() {
     let since = target.entry().begin_import(slot).expect("absent");
     let earlier = source.machine.export_slot(slot).expect("served");
     let mut chunks = earlier.all_chunks(since);
-    let chunks: Vec<Vec<u8>> = std::iter::from_fn(|| chunks.next_piece(300)).collect();
-    let early = SlotError::TooEarly { slot, expected: 0, found: 1 };
+    let chunks: Vec<Vec<u8>> = std::iter::from_fn(|| chunks.next_chunk(300)).collect();
+    let early = SlotError::ChunkOutOfOrder { slot, expected: 0, found: 1 };
     assert_eq!(target.entry().import_chunk(&chunks[1]), Err(early));
     target.entry().import_chunk(&chunks[0]).expect("the next one");
 
     // Chunks are rejected if they belong to another round, import or slot, or are truncated.
     source.put(b"{tag}1", b"changed");
     let later = source.machine.export_slot(slot).expect("served");
-    let later_chunk = later.changes_since(&earlier, since, 1).next_piece(200).expect("a piece");
+    let later_chunk = later.changes_since(&earlier, since, 1).next_chunk(200).expect("a piece");
     let other = SlotError::WrongTransferRound { slot, number: 1 };
     assert_eq!(target.entry().import_chunk(&later_chunk), Err(other));
-    let other_import = later.all_chunks(Index(99)).next_piece(200).expect("a piece");
+    let other_import = later.all_chunks(Index(99)).next_chunk(200).expect("a piece");
     let stale = SlotError::StaleMigration { slot, named: Index(99), since };
     assert_eq!(target.entry().import_chunk(&other_import), Err(stale));
     assert_eq!(source.entry().import_chunk(&chunks[1]).map_err(state), Err(SlotState::Served));
     let cut = target.entry().import_chunk(&chunks[1][..50]);
-    assert_eq!(cut, Err(SlotError::BadPiece(PieceError::Truncated)));
+    assert_eq!(cut, Err(SlotError::BadChunk(SlotChunkError::Truncated)));
 
     // After a chunk with a missing record, the next round is rejected until the import restarts.
     for chunk in &chunks[1..chunks.len() - 1] {
@@ -334,23 +335,23 @@ fn only_the_next_expected_chunk_is_imported() {
     }
     let last = &chunks[chunks.len() - 1];
     let import = target.entry().import_chunk(&last[..45]).expect("the next one");
-    assert!(import.round_done);
+    assert!(import.is_round_done);
     let mut changes = later.changes_since(&earlier, since, import.next);
-    let refused = target.entry().import_chunk(&changes.next_piece(200).expect("a piece"));
+    let refused = target.entry().import_chunk(&changes.next_chunk(200).expect("a piece"));
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
     let since = target.entry().restart_import(slot, since).expect("under way");
     assert_eq!(target.machine.key_count(), 0);
-    target.machine.import_chunk_per_entry(&mut later.all_chunks(since), 200);
+    target.machine.import_slot_chunks(&mut later.all_chunks(since), 200);
     target.check_invariants();
 
     // Content that differs from the source's is not served, even after the final round.
     source.entry().freeze_slot(slot).expect("served");
     let since = target.entry().restart_import(slot, since).expect("under way");
     let mut whole = source.machine.export_slot(slot).expect("frozen").all_chunks(since);
-    let whole = whole.next_piece(1 << 20).expect("all of it");
+    let whole = whole.next_chunk(1 << 20).expect("all of it");
     let import = target.entry().import_chunk(&whole[..45]).expect("a shorter one");
-    assert!(import.round_done && import.is_final);
-    let refused = target.entry().serve_slot(slot, since);
+    assert!(import.is_round_done && import.is_final);
+    let refused = target.entry().serve_imported_slot(slot, since);
     assert!(matches!(refused, Err(SlotError::WrongContent { .. })), "{refused:?}");
 }
 
@@ -365,8 +366,8 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     let carry = |from: &mut TestGroup, to: &mut TestGroup, frozen: Index| {
         let import_id = to.entry().begin_import(slot).expect("absent");
         let export = from.machine.export_slot(slot).expect("frozen");
-        to.machine.import_chunk_per_entry(&mut export.all_chunks(import_id), 100);
-        to.entry().serve_slot(slot, import_id).expect("it has arrived");
+        to.machine.import_slot_chunks(&mut export.all_chunks(import_id), 100);
+        to.entry().serve_imported_slot(slot, import_id).expect("it has arrived");
         from.entry().drop_slot(slot, frozen).expect("frozen");
     };
     carry(&mut source, &mut target, frozen);
@@ -374,7 +375,7 @@ fn a_command_refused_by_a_frozen_slot_is_not_executed_when_the_slot_is_back() {
     let frozen = target.entry().freeze_slot(slot).expect("served");
     carry(&mut target, &mut source, frozen);
     let late = source.apply_with_sequence(1, put);
-    assert_eq!(late, Answer { duplicate: true, ..refused });
+    assert_eq!(late, Answer { is_duplicate: true, ..refused });
     assert_eq!(source.machine.get(b"{tag}"), Ok(None));
     assert_eq!(source.machine.get(b"{tag}other"), Ok(Some(&b"v"[..])));
 }
@@ -393,7 +394,7 @@ fn dropped_slot_stays_in_snapshots_and_is_freed_incrementally() {
     source.entry().drop_slot(test_slot(), frozen).expect("frozen");
     assert_eq!(source.machine.bytes(), before - 4_000 * 60);
     assert!(!source.machine.free_dropped_keys(1_000), "the snapshot has it still");
-    assert_eq!(source.machine.unreclaimed_keys(), 4_000);
+    assert_eq!(source.machine.unfreed_key_count(), 4_000);
 
     let mut restore = Restorer::new(GroupId(1));
     restore.read_chunk(&chunk).expect("as it was written");
@@ -403,9 +404,9 @@ fn dropped_slot_stays_in_snapshots_and_is_freed_incrementally() {
     let restored = restore.finish().expect("all of it");
     assert_eq!((restored.state_hash(), restored.bytes()), (hash, before));
     assert!(source.machine.free_dropped_keys(1_000));
-    assert_eq!(source.machine.unreclaimed_keys(), 3_000_usize.next_multiple_of(CHUNK_LEN));
+    assert_eq!(source.machine.unfreed_key_count(), 3_000_usize.next_multiple_of(CHUNK_LEN));
     while source.machine.free_dropped_keys(1_000) {}
-    assert_eq!(source.machine.unreclaimed_keys(), 0);
+    assert_eq!(source.machine.unfreed_key_count(), 0);
     source.check_invariants();
 }
 
@@ -418,7 +419,7 @@ fn unowned_slot_can_be_created_without_an_import() {
     assert_eq!(source.machine.get(b"{tag}"), Ok(Some(&b"v"[..])));
     let frozen = source.entry().freeze_slot(slot).expect("served");
     let refused = source.entry().create_slot(slot).map_err(state);
-    assert_eq!(refused, Err(SlotState::Frozen { log_index: frozen }));
+    assert_eq!(refused, Err(SlotState::Frozen { frozen_at_index: frozen }));
     let import_id = target.entry().begin_import(slot).expect("absent");
     let refused = target.entry().create_slot(slot).map_err(state);
     assert!(matches!(refused, Err(SlotState::Arriving(_))), "{refused:?}");
@@ -426,7 +427,8 @@ fn unowned_slot_can_be_created_without_an_import() {
     assert_eq!(target.entry().create_slot(slot), Ok(()));
     assert_eq!(target.machine.get(b"{tag}"), Ok(None));
     assert_eq!(target.put(b"{tag}", b"v"), Status::Ok);
-    assert_eq!(target.machine.slot_counts(), SlotCounts { served: 1, ..SlotCounts::default() });
+    let one_served = SlotCountsByState { served: 1, ..SlotCountsByState::default() };
+    assert_eq!(target.machine.slot_counts(), one_served);
     target.check_invariants();
 }
 
@@ -435,6 +437,6 @@ fn a_group_without_slots_works() {
     let mut empty = TestGroup::new(2, &SlotSet::new());
     assert_eq!(empty.put(b"k", b"v"), Status::WrongSlot);
     assert_eq!(empty.machine.get(b"k"), Err(WrongSlot));
-    assert_eq!(empty.machine.slot_counts(), SlotCounts::default());
+    assert_eq!(empty.machine.slot_counts(), SlotCountsByState::default());
     empty.check_invariants();
 }

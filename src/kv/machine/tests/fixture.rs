@@ -1,7 +1,7 @@
 //! Helpers with which all of the crate's tests drive a state machine.
 
 use super::*;
-use crate::{Batch, SlotPieces};
+use crate::{Batch, SlotChunkProducer};
 
 impl Machine {
     /// Begins the first log entry at `time`, and opens a session in it.
@@ -21,23 +21,23 @@ impl Machine {
         restore(self.group(), &snapshot_chunks(&mut self.snapshot(), chunk_bytes))
     }
 
-    /// Imports all chunks of one copy pass of a slot migration within the current log entry.
-    pub(crate) fn import_all(&mut self, mut round: SlotPieces, chunk_bytes: usize) {
-        while let Some(chunk) = round.next_piece(chunk_bytes) {
+    /// Imports all chunks in `round`, one pass over a migrating slot's data, as part of the current log entry.
+    pub(crate) fn import_all(&mut self, mut round: SlotChunkProducer, chunk_bytes: usize) {
+        while let Some(chunk) = round.next_chunk(chunk_bytes) {
             self.import_chunk(&chunk).expect("the chunks are in order");
         }
     }
 
     /// Imports all chunks of one copy pass of a slot migration, each in its own log entry.
-    pub(crate) fn import_chunk_per_entry(&mut self, round: &mut SlotPieces, chunk_bytes: usize) {
-        while let Some(chunk) = round.next_piece(chunk_bytes) {
+    pub(crate) fn import_slot_chunks(&mut self, round: &mut SlotChunkProducer, chunk_bytes: usize) {
+        while let Some(chunk) = round.next_chunk(chunk_bytes) {
             let (_, _, time) = self.applied();
             self.begin_next_entry(time).import_chunk(&chunk).expect("the chunks are in order");
         }
     }
 
-    /// Gives reads the current log entry's memory budget, and limits their replies to the state's size.
-    pub(crate) fn use_entry_limit_for_reads(&mut self) {
+    /// Limits reads to the memory that the current log entry may use, and their replies to the size of the stored data.
+    pub(crate) fn apply_memory_budget_to_reads(&mut self) {
         let bytes = self.tables().memory();
         let budget = MemoryBudget::new(self.memory_limits.size_limit, &self.limits, bytes, 0);
         (self.state_mut().read_memory_budget, self.state_mut().read_reply_bytes_max) =
@@ -53,7 +53,7 @@ impl Machine {
     ///
     /// # Errors
     /// As [`Self::call`].
-    pub(crate) fn call_with_chunk_owner(
+    pub(crate) fn call_with_chunked_replies(
         &self,
         owner: Option<Owner>,
         slot: Slot,
@@ -68,11 +68,11 @@ impl Batch<'_> {
     /// Applies a command at `position` in the current log entry.
     pub(crate) fn apply_op(
         &mut self,
-        position: u32,
+        within_entry: u32,
         sequence: u64,
         operation: Operation<'_>,
     ) -> Answer {
         let command = Command { sequence: Sequence(sequence), operation };
-        self.apply(Position { index: self.log_index, position }, Some(command))
+        self.apply(Position { index: self.log_index, within_entry }, Some(command))
     }
 }

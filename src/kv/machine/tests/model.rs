@@ -7,7 +7,7 @@ use sunstar_base::{Bytes, GroupId, Index, Sequence, SessionId, Slot, SlotSet, Te
 
 use crate::{
     Answer, Command, ImportProgress, Machine, Operation, Position, SESSION_IDLE_MAX, SessionError,
-    SlotCounts, SlotState, Status,
+    SlotCountsByState, SlotState, Status,
 };
 
 /// An owned version of `Operation`, whose variants have the same fields in the same order.
@@ -19,7 +19,7 @@ pub(super) enum OwnedOp {
     CompareAndSet(Vec<u8>, Option<Vec<u8>>, Vec<u8>),
     Increment(Vec<u8>, i64),
     Compare(Vec<u8>, Option<Vec<u8>>),
-    Unknown,
+    UnknownOperation,
 }
 
 impl OwnedOp {
@@ -35,7 +35,7 @@ impl OwnedOp {
             Self::Compare(key, expected) => {
                 Operation::Compare { key, expected: expected.as_deref() }
             }
-            Self::Unknown => return None,
+            Self::UnknownOperation => return None,
         })
     }
 }
@@ -99,19 +99,19 @@ pub(super) fn apply_entry(machine: &mut Machine, entry: &Entry) -> Output {
                 let command = owned.operation();
                 command.map(|operation| Command { sequence: *sequence, operation })
             });
-            let position_at = |position| Position { index: entry.index, position };
+            let position_at = |within_entry| Position { index: entry.index, within_entry };
             if *atomic {
                 let commands: Vec<_> = commands.collect();
                 return Output::Answers(batch.apply_atomic(position_at(0), &commands));
             }
-            let apply = |(position, command)| batch.apply(position_at(position), command);
+            let apply = |(within_entry, command)| batch.apply(position_at(within_entry), command);
             Output::Answers((0..).zip(commands).map(apply).collect())
         }
         Event::CreateSlot(slot) => Output::SlotOpResult(machine.create_slot(*slot).is_ok()),
         Event::FreezeSlot(slot) => Output::SlotOpResult(machine.freeze_slot(*slot).is_ok()),
         Event::DropSlot(slot) => {
             let migration_id = match machine.slot_state(*slot) {
-                SlotState::Frozen { log_index: id }
+                SlotState::Frozen { frozen_at_index: id }
                 | SlotState::Arriving(ImportProgress { id, .. }) => id,
                 SlotState::Absent | SlotState::Served => entry.index,
             };
@@ -141,7 +141,7 @@ fn finish_import(machine: &mut Machine, slot: Slot, content: &BTreeMap<Vec<u8>, 
     }
     source.freeze_slot(slot).expect("served");
     machine.import_all(source.export_slot(slot).expect("frozen").all_chunks(id), 50);
-    machine.serve_slot(slot, id).is_ok()
+    machine.serve_imported_slot(slot, id).is_ok()
 }
 
 #[derive(Default)]
@@ -166,7 +166,7 @@ impl ModelSession {
             return new_answer(logged_at, Status::WindowExceeded);
         }
         if let Some(first) = self.answers.get(&sequence) {
-            return Answer { duplicate: true, ..first.clone() };
+            return Answer { is_duplicate: true, ..first.clone() };
         }
         let (status, number) = execute();
         let answer = Answer { number, ..new_answer(logged_at, status) };
@@ -175,8 +175,8 @@ impl ModelSession {
     }
 }
 
-fn new_answer(logged_at: Position, status: Status) -> Answer {
-    Answer { status, number: 0, logged_at, duplicate: false, reply: None }
+fn new_answer(log_position: Position, status: Status) -> Answer {
+    Answer { status, number: 0, log_position, is_duplicate: false, reply: None }
 }
 
 #[derive(Default)]
@@ -199,11 +199,11 @@ impl Model {
         self.owned_slots.contains(&Slot::of_key(key).number())
     }
 
-    pub(super) fn slot_counts(&self) -> SlotCounts {
+    pub(super) fn slot_counts(&self) -> SlotCountsByState {
         let [served, frozen, arriving] =
             [&self.owned_slots, &self.frozen_slots, &self.importing_slots]
                 .map(|set| u32::try_from(set.len()).expect("few"));
-        SlotCounts { served, frozen, arriving }
+        SlotCountsByState { served, frozen, arriving }
     }
 
     pub(super) fn open_sessions(&self) -> usize {
@@ -248,15 +248,15 @@ impl Model {
                 state.last_use = self.now;
                 state.lowest_sequence = state.lowest_sequence.max(lowest_sequence.0);
                 state.answers.retain(|&sequence, _| sequence >= state.lowest_sequence);
-                let position_at = |position| Position { index: entry.index, position };
+                let position_at = |within_entry| Position { index: entry.index, within_entry };
                 let answers = if *atomic {
                     self.apply_atomic(&mut state, position_at(0), commands)
                 } else {
-                    let rows = (0..).zip(commands).map(|(position, (sequence, owned))| {
+                    let rows = (0..).zip(commands).map(|(within_entry, (sequence, owned))| {
                         let Some(operation) = owned.operation() else {
-                            return new_answer(position_at(position), Status::UnknownCommand);
+                            return new_answer(position_at(within_entry), Status::UnknownCommand);
                         };
-                        state.execute_deduplicated(sequence.0, position_at(position), || {
+                        state.execute_deduplicated(sequence.0, position_at(within_entry), || {
                             self.apply_operation(operation)
                         })
                     });
@@ -280,7 +280,7 @@ impl Model {
             }
             Event::FreezeSlot(slot) => {
                 let slot = slot.number();
-                Output::SlotOpResult(self.frozen_slots.contains(&slot) || self.freeze(slot))
+                Output::SlotOpResult(self.frozen_slots.contains(&slot) || self.freeze_slot(slot))
             }
             Event::DropSlot(slot) => Output::SlotOpResult(self.drop_slot(slot.number())),
             Event::BeginImport(slot) => {
@@ -303,7 +303,7 @@ impl Model {
         }
     }
 
-    fn freeze(&mut self, slot: u16) -> bool {
+    fn freeze_slot(&mut self, slot: u16) -> bool {
         self.owned_slots.remove(&slot) && self.frozen_slots.insert(slot)
     }
 
@@ -340,9 +340,9 @@ impl Model {
         } else {
             vec![(Status::Aborted, 0); commands.len()]
         };
-        let rows = (first.position..).zip(commands).zip(outcomes);
-        let answers = rows.map(|((position, (sequence, owned)), outcome)| {
-            let logged_at = Position { position, ..first };
+        let rows = (first.within_entry..).zip(commands).zip(outcomes);
+        let answers = rows.map(|((within_entry, (sequence, owned)), outcome)| {
+            let logged_at = Position { within_entry, ..first };
             match owned.operation() {
                 None => new_answer(logged_at, Status::UnknownCommand),
                 Some(_) if !all_known => new_answer(logged_at, Status::Aborted),
@@ -551,7 +551,7 @@ impl EntryGenerator {
                 let deltas = [1, 1, 1, -7, i64::MAX];
                 OwnedOp::Increment(key, deltas[self.rng.usize(..deltas.len())])
             }
-            _ => OwnedOp::Unknown,
+            _ => OwnedOp::UnknownOperation,
         }
     }
 

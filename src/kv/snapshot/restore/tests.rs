@@ -200,14 +200,8 @@ fn importing_record_at(number: u16, next: u64, flags: u8) -> Vec<u8> {
 #[test]
 fn each_slot_has_one_state() {
     let (header, end) = (header_record(), end_record(0, 0));
-    assert_ok(&[
-        &header,
-        &served(1, 2),
-        &served(4, 9),
-        &frozen(3, 5),
-        &importing_record(16_383, 3),
-        &end,
-    ]);
+    let last_importing = importing_record(16_383, 3);
+    assert_ok(&[&header, &served(1, 2), &served(4, 9), &frozen(3, 5), &last_importing, &end]);
     let bad = RestoreError::BadSlot;
     assert_eq!(error_of(&[&header, &served(1, 2), &served(3, 3)]), bad(3), "a run cut in two");
     assert_eq!(error_of(&[&header, &served(2, 1)]), bad(2));

@@ -3,7 +3,7 @@ use super::*;
 const NOW: WallTime = WallTime(1_000_000_000);
 
 fn cached_result(number: i64) -> CachedResult {
-    CachedResult { number, index: Index(9), position: 1, status: Status::Ok }
+    CachedResult { number, index: Index(9), within_entry: 1, status: Status::Ok }
 }
 
 fn new_session(lowest: u64) -> Session {
@@ -27,9 +27,8 @@ fn sequences_below_the_window_are_forgotten_and_above_it_refused() {
     assert!(matches!(lookup(&session, u64::MAX), SequenceState::WindowExceeded));
 
     assert_eq!(session.cache_result(Sequence(last), cached_result(1)), usize::from(u16::MAX) + 1);
-    assert!(
-        matches!(lookup(&session, last), SequenceState::Executed(known) if known == cached_result(1))
-    );
+    let found = lookup(&session, last);
+    assert!(matches!(found, SequenceState::Executed(known) if known == cached_result(1)));
     assert!(matches!(lookup(&session, last - 1), SequenceState::New));
 }
 
@@ -43,23 +42,23 @@ fn results_are_found_whatever_the_order_they_came_in() {
     assert_eq!(session.begin_batch(Sequence(3), NOW), 2);
     let mut found = Vec::new();
     let mut from = 0;
-    while let Some((position, sequence, result)) = session.first_result_from(from) {
+    while let Some((position, sequence, result)) = session.cached_result_at_or_after(from) {
         found.push((sequence.0, result.number));
         from = position + 1;
     }
     assert_eq!(found, [(3, 3), (7, 7)]);
-    assert_eq!(session.window_len(), 5);
+    assert_eq!(session.result_window_len(), 5);
 }
 
 #[test]
-fn window_start_never_decreases_and_may_skip_all_results() {
+fn lowest_sequence_never_decreases_and_may_pass_all_cached_results() {
     let mut session = new_session(1);
     session.cache_result(Sequence(4), cached_result(4));
     session.begin_batch(Sequence(4), NOW);
     session.begin_batch(Sequence(2), NOW);
     assert_eq!(session.lowest_sequence(), Sequence(4));
     assert_eq!(session.begin_batch(Sequence(u64::MAX), NOW), 1);
-    assert_eq!((session.lowest_sequence(), session.window_len()), (Sequence(u64::MAX), 0));
+    assert_eq!((session.lowest_sequence(), session.result_window_len()), (Sequence(u64::MAX), 0));
     session.cache_result(Sequence(u64::MAX), cached_result(1));
     assert!(matches!(session.look_up(Sequence(u64::MAX)), SequenceState::Executed(_)));
 }
@@ -95,23 +94,23 @@ fn a_full_table_takes_a_session_once_others_are_idle() {
     let used = sessions.begin_batch(SessionId(7), Sequence(1), now_plus(5)).map(|_| ());
     assert_eq!(used, Ok(()));
     assert_eq!(sessions.open(next, None, now_plus(SESSION_IDLE_MAX.0 + 1)), Ok(()));
-    let open: Vec<u64> = sessions.list.iter().map(|(id, _)| id.0).collect();
+    let open: Vec<u64> = sessions.sorted_by_id.iter().map(|(id, _)| id.0).collect();
     assert_eq!(open, [7, next.0]);
     let expired = sessions.begin_batch(SessionId(8), Sequence(1), NOW).map(|_| ());
     assert_eq!(expired, Err(SessionError::Expired));
 }
 
 #[test]
-fn bytes_follow_the_results_held() {
+fn session_memory_use_tracks_the_cached_results() {
     let mut sessions = Sessions::default();
     sessions.open(SessionId(1), None, NOW).expect("there is room");
     sessions.open(SessionId(2), None, NOW).expect("there is room");
     let (session, sums) = sessions.begin_batch(SessionId(2), Sequence(1), NOW).expect("open");
     sums.cache_result(session, Sequence(10), cached_result(1));
-    assert_eq!(sessions.bytes(), 2 * SESSION_OVERHEAD + 10 * RESULT_BYTES);
+    assert_eq!(sessions.memory_bytes(), 2 * SESSION_OVERHEAD + 10 * RESULT_BYTES);
     sessions.begin_batch(SessionId(2), Sequence(9), NOW).expect("open");
-    assert_eq!(sessions.bytes(), 2 * SESSION_OVERHEAD + 2 * RESULT_BYTES);
+    assert_eq!(sessions.memory_bytes(), 2 * SESSION_OVERHEAD + 2 * RESULT_BYTES);
     sessions.close(SessionId(2));
     sessions.close(SessionId(2));
-    assert_eq!(sessions.bytes(), SESSION_OVERHEAD);
+    assert_eq!(sessions.memory_bytes(), SESSION_OVERHEAD);
 }

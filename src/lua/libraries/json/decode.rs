@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use super::{Settings, Toggle};
+use super::{OnOffSetting, Settings};
 use crate::binding::{Table, Value};
-use crate::native::{Error, Meter, Result};
+use crate::native::{Error, MeteredHeap, Result};
 use crate::number;
 
 pub(super) fn decode<'a>(
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     settings: &Settings,
     text: &'a [u8],
 ) -> Result<Value<'a>> {
@@ -50,19 +50,19 @@ enum ParseStep<'a> {
 
 /// An unfinished array or object, with the index or key for its next value.
 #[derive(Clone, Copy)]
-enum OpenTable<'a> {
+enum PartlyDecodedTable<'a> {
     Array(Table<'a>, usize),
     Object(Table<'a>, Value<'a>),
 }
 
 struct Parser<'a, 's> {
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     settings: &'s Settings,
     text: &'a [u8],
     offset: usize,
     /// Where the last token began.
     token_offset: usize,
-    open_tables: Vec<OpenTable<'a>>,
+    open_tables: Vec<PartlyDecodedTable<'a>>,
 }
 
 impl<'a> Parser<'a, '_> {
@@ -74,10 +74,8 @@ impl<'a> Parser<'a, '_> {
         };
         let (depth, at) = (self.open_tables.len() + 1, self.offset);
         if depth > self.settings.decode_depth_max {
-            return Err(format!(
-                "Found too many nested data structures ({depth}) at character {at}"
-            )
-            .into());
+            let text = format!("Found too many nested data structures ({depth}) at character {at}");
+            return Err(text.into());
         }
         let table = self.meter.new_table()?;
         match (bracket, self.next_token()?) {
@@ -85,7 +83,7 @@ impl<'a> Parser<'a, '_> {
                 Ok(ParseStep::Complete(Value::Table(table)))
             }
             (b'[', first) => {
-                self.open_tables.push(OpenTable::Array(table, 1));
+                self.open_tables.push(PartlyDecodedTable::Array(table, 1));
                 Ok(ParseStep::BeginValue(first))
             }
             (_, key) => self.begin_member(table, key),
@@ -97,22 +95,26 @@ impl<'a> Parser<'a, '_> {
             return Err(self.unexpected("object key string", &key));
         };
         self.expect(b':', "colon")?;
-        self.open_tables.push(OpenTable::Object(table, key));
+        self.open_tables.push(PartlyDecodedTable::Object(table, key));
         self.next_token().map(ParseStep::BeginValue)
     }
 
-    fn add_to_parent(&mut self, parent: OpenTable<'a>, value: Value<'a>) -> Result<ParseStep<'a>> {
+    fn add_to_parent(
+        &mut self,
+        parent: PartlyDecodedTable<'a>,
+        value: Value<'a>,
+    ) -> Result<ParseStep<'a>> {
         match parent {
-            OpenTable::Array(table, index) => {
-                self.meter.set_element(table, index, value)?;
+            PartlyDecodedTable::Array(table, index) => {
+                self.meter.set_table_element(table, index, value)?;
                 if self.read_comma_or_close(b']', "comma or array end")? {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }
-                self.open_tables.push(OpenTable::Array(table, index + 1));
+                self.open_tables.push(PartlyDecodedTable::Array(table, index + 1));
                 self.next_token().map(ParseStep::BeginValue)
             }
-            OpenTable::Object(table, key) => {
-                self.meter.set_entry(table, key, value)?;
+            PartlyDecodedTable::Object(table, key) => {
+                self.meter.set_table_entry(table, key, value)?;
                 if self.read_comma_or_close(b'}', "comma or object end")? {
                     return Ok(ParseStep::Complete(Value::Table(table)));
                 }
@@ -153,9 +155,10 @@ impl<'a> Parser<'a, '_> {
             _ if rest.starts_with(b"true") => (Token::Scalar(Value::Boolean(true)), 4),
             _ if rest.starts_with(b"false") => (Token::Scalar(Value::Boolean(false)), 5),
             _ if rest.starts_with(b"null") => (Token::Scalar(Value::Null), 4),
-            _ => match parse_number(rest, self.settings.decode_invalid == Toggle::On) {
+            _ => match parse_number(rest, self.settings.decode_invalid_numbers == OnOffSetting::On)
+            {
                 Ok((number, size)) => {
-                    self.meter.charge(number::parse_cost(size), 0)?;
+                    self.meter.charge(number::numeral_parsing_cost(size), 0)?;
                     (Token::Scalar(Value::Number(number)), size)
                 }
                 Err(reason) => (Token::Invalid(reason), 0),
@@ -166,7 +169,7 @@ impl<'a> Parser<'a, '_> {
     }
 
     /// Parses a string, leaving the position at its closing quote or at the error.
-    fn parse_string(&mut self) -> std::result::Result<Cow<'a, [u8]>, &'static str> {
+    fn parse_string(&mut self) -> Result<Cow<'a, [u8]>, &'static str> {
         let mut text = Vec::new();
         self.offset += 1;
         loop {
@@ -232,10 +235,7 @@ impl<'a> Parser<'a, '_> {
 }
 
 /// Parses a number. The optional extensions are a plus sign, leading zeros, hexadecimal numbers, infinity and NaN.
-fn parse_number(
-    text: &[u8],
-    allows_extensions: bool,
-) -> std::result::Result<(f64, usize), &'static str> {
+fn parse_number(text: &[u8], allows_extensions: bool) -> Result<(f64, usize), &'static str> {
     let unsigned = text.strip_prefix(b"-").unwrap_or(text);
     let is_word =
         |word: &[u8]| word.eq_ignore_ascii_case(b"inf") || word.eq_ignore_ascii_case(b"nan");

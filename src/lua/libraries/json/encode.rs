@@ -2,13 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use super::{Settings, Toggle};
+use super::{OnOffSetting, Settings};
 use crate::binding::{Table, Value};
-use crate::native::{Error, Meter, Result};
+use crate::native::{Error, MeteredHeap, Result};
 use crate::number;
 
 pub(super) fn encode<'a>(
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     settings: &Settings,
     value: Value<'a>,
 ) -> Result<Value<'a>> {
@@ -17,14 +17,14 @@ pub(super) fn encode<'a>(
     encoder.write_value(value)?;
     while let Some(open) = encoder.open_tables.last_mut() {
         match open {
-            OpenTable::Array(table, indices) => match indices.next() {
+            PartlyEncodedTable::Array(table, indices) => match indices.next() {
                 Some(index) => {
-                    let value = meter.get_element(*table, index)?;
+                    let value = meter.get_table_element(*table, index)?;
                     encoder.write_member(None, value)?;
                 }
                 None => encoder.close_table(b']'),
             },
-            OpenTable::Object(entries) => match entries.next() {
+            PartlyEncodedTable::Object(entries) => match entries.next() {
                 Some((key, value)) => encoder.write_member(Some(key), value)?,
                 None => encoder.close_table(b'}'),
             },
@@ -34,16 +34,16 @@ pub(super) fn encode<'a>(
 }
 
 /// The remaining elements of a table that is being encoded.
-enum OpenTable<'a> {
+enum PartlyEncodedTable<'a> {
     Array(Table<'a>, RangeInclusive<usize>),
     Object(std::vec::IntoIter<(Value<'a>, Value<'a>)>),
 }
 
 struct Encoder<'a, 's> {
-    meter: &'a Meter<'a>,
+    meter: &'a MeteredHeap<'a>,
     settings: &'s Settings,
     out: Vec<u8>,
-    open_tables: Vec<OpenTable<'a>>,
+    open_tables: Vec<PartlyEncodedTable<'a>>,
 }
 
 impl<'a> Encoder<'a, '_> {
@@ -64,25 +64,21 @@ impl<'a> Encoder<'a, '_> {
         }
         let unsupported =
             || serialise_error(key.type_name(), "table key must be a number or string");
-        self.write_string(
-            self.format_number(number::as_number(key).ok_or_else(unsupported)?)?.as_bytes(),
-        )
+        let text = self.format_number(number::as_number(key).ok_or_else(unsupported)?)?;
+        self.write_string(text.as_bytes())
     }
 
     fn write_value(&mut self, value: Value<'a>) -> Result<()> {
-        let text =
-            match value {
-                Value::String(text) => return self.write_string(text.bytes()),
-                Value::Table(table) => return self.begin_table(table),
-                Value::Nil | Value::Null => "null",
-                Value::Boolean(true) => "true",
-                Value::Boolean(false) => "false",
-                _ => &self
-                    .format_number(number::as_number(value).ok_or_else(|| {
-                        serialise_error(value.type_name(), "type not supported")
-                    })?)?,
-            };
-        self.meter.append(&mut self.out, text.as_bytes())
+        let unsupported = || serialise_error(value.type_name(), "type not supported");
+        let text = match value {
+            Value::String(text) => return self.write_string(text.bytes()),
+            Value::Table(table) => return self.begin_table(table),
+            Value::Nil | Value::Null => "null",
+            Value::Boolean(true) => "true",
+            Value::Boolean(false) => "false",
+            _ => &self.format_number(number::as_number(value).ok_or_else(unsupported)?)?,
+        };
+        self.meter.charge_and_append(&mut self.out, text.as_bytes())
     }
 
     fn begin_table(&mut self, table: Table<'a>) -> Result<()> {
@@ -94,15 +90,15 @@ impl<'a> Encoder<'a, '_> {
         let last = number::max_array_index(&entries).unwrap_or(0);
         let is_sparse = settings.sparse_ratio > 0
             && last > settings.sparse_safe.max(entries.len() * settings.sparse_ratio);
-        if is_sparse && settings.sparse_convert == Toggle::Off {
+        if is_sparse && settings.sparse_array_as_object == OnOffSetting::Off {
             return Err(serialise_error("table", "excessively sparse array"));
         }
         if last == 0 || is_sparse {
             self.out.push(b'{');
-            self.open_tables.push(OpenTable::Object(entries.into_iter()));
+            self.open_tables.push(PartlyEncodedTable::Object(entries.into_iter()));
         } else {
             self.out.push(b'[');
-            self.open_tables.push(OpenTable::Array(table, 1..=last));
+            self.open_tables.push(PartlyEncodedTable::Array(table, 1..=last));
         }
         Ok(())
     }
@@ -117,11 +113,11 @@ impl<'a> Encoder<'a, '_> {
         // With reduced precision, integers also take the slow formatting path, so they are charged like fractions.
         let charged_as = if precision < number::SIGNIFICANT_DIGITS { 0.5 } else { number };
         self.meter.charge(number::format_cost(charged_as), 0)?;
-        match self.settings.encode_invalid {
-            Toggle::Off if !number.is_finite() => {
+        match self.settings.encode_invalid_numbers {
+            OnOffSetting::Off if !number.is_finite() => {
                 Err(serialise_error("number", "must not be NaN or Inf"))
             }
-            Toggle::Null if !number.is_finite() => Ok("null".into()),
+            OnOffSetting::Null if !number.is_finite() => Ok("null".into()),
             _ => Ok(number::format_general(number, precision)),
         }
     }

@@ -28,13 +28,13 @@ pub(super) const FUNCTIONS: FunctionTable = &[
         single_integer_option(args, &mut settings(run).precision, number::SIGNIFICANT_DIGITS)
     }),
     ("encode_keep_buffer", |run, args| {
-        single_toggle_option(args, &mut settings(run).keep_buffer, false)
+        single_on_off_option(args, &mut settings(run).keep_buffer, false)
     }),
     ("encode_invalid_numbers", |run, args| {
-        single_toggle_option(args, &mut settings(run).encode_invalid, true)
+        single_on_off_option(args, &mut settings(run).encode_invalid_numbers, true)
     }),
     ("decode_invalid_numbers", |run, args| {
-        single_toggle_option(args, &mut settings(run).decode_invalid, false)
+        single_on_off_option(args, &mut settings(run).decode_invalid_numbers, false)
     }),
     ("new", new),
 ];
@@ -42,7 +42,7 @@ pub(super) const FUNCTIONS: FunctionTable = &[
 const INT_MAX: usize = i32::MAX as usize;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Toggle {
+enum OnOffSetting {
     Off,
     On,
     Null,
@@ -50,7 +50,7 @@ enum Toggle {
 
 pub(super) struct Settings {
     /// Whether an array that is too sparse becomes an object instead of an error.
-    sparse_convert: Toggle,
+    sparse_array_as_object: OnOffSetting,
     /// An array is too sparse if its last index exceeds both `sparse_safe` and its element count times this ratio.
     sparse_ratio: usize,
     sparse_safe: usize,
@@ -58,22 +58,22 @@ pub(super) struct Settings {
     decode_depth_max: usize,
     precision: usize,
     /// The `encode_keep_buffer` setting, which is stored for compatibility but has no effect.
-    keep_buffer: Toggle,
+    keep_buffer: OnOffSetting,
     /// Whether to allow numbers that are invalid in JSON, such as NaN and infinity.
-    encode_invalid: Toggle,
-    decode_invalid: Toggle,
+    encode_invalid_numbers: OnOffSetting,
+    decode_invalid_numbers: OnOffSetting,
 }
 
 const DEFAULT_SETTINGS: Settings = Settings {
-    sparse_convert: Toggle::Off,
+    sparse_array_as_object: OnOffSetting::Off,
     sparse_ratio: 2,
     sparse_safe: 10,
     encode_depth_max: 1000,
     decode_depth_max: 1000,
     precision: number::SIGNIFICANT_DIGITS,
-    keep_buffer: Toggle::On,
-    encode_invalid: Toggle::Off,
-    decode_invalid: Toggle::On,
+    keep_buffer: OnOffSetting::On,
+    encode_invalid_numbers: OnOffSetting::Off,
+    decode_invalid_numbers: OnOffSetting::On,
 };
 
 fn settings<'a>(run: &'a mut LibraryState) -> &'a mut Settings {
@@ -96,20 +96,20 @@ fn configure_sparse_array(run: &mut LibraryState, args: Arguments) -> Result {
     check_argument_count(args, 3)?;
     let settings = settings(run);
     Ok(args.meter.push_results([
-        update_toggle(args, &mut settings.sparse_convert, false)?,
-        update_integer(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
-        update_integer(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
+        update_on_off_setting(args, &mut settings.sparse_array_as_object, false)?,
+        update_integer_setting(args, 1, &mut settings.sparse_ratio, 0, INT_MAX)?,
+        update_integer_setting(args, 2, &mut settings.sparse_safe, 0, INT_MAX)?,
     ]))
 }
 
 fn single_integer_option(args: Arguments, setting: &mut usize, max: usize) -> Result {
     check_argument_count(args, 1)?;
-    Ok(args.set_result(update_integer(args, 0, setting, 1, max)?))
+    Ok(args.set_result(update_integer_setting(args, 0, setting, 1, max)?))
 }
 
-fn single_toggle_option(args: Arguments, setting: &mut Toggle, allows_null: bool) -> Result {
+fn single_on_off_option(args: Arguments, setting: &mut OnOffSetting, allows_null: bool) -> Result {
     check_argument_count(args, 1)?;
-    Ok(args.set_result(update_toggle(args, setting, allows_null)?))
+    Ok(args.set_result(update_on_off_setting(args, setting, allows_null)?))
 }
 
 fn check_argument_count(args: Arguments, count: usize) -> Result<()> {
@@ -117,7 +117,7 @@ fn check_argument_count(args: Arguments, count: usize) -> Result<()> {
 }
 
 /// Updates an integer setting unless the argument is nil, and returns the setting's value.
-fn update_integer<'a>(
+fn update_integer_setting<'a>(
     args: Arguments<'a>,
     index: usize,
     setting: &mut usize,
@@ -126,35 +126,34 @@ fn update_integer<'a>(
 ) -> Result<Value<'a>> {
     if !args.get(index).is_nil() {
         let value = args.int_at(index)?.try_into().ok().filter(|value| (min..=max).contains(value));
-        *setting = value.ok_or_else(|| {
-            Error::BadArgument(0, format!("expected integer between {min} and {max}"))
-        })?;
+        let invalid = || Error::BadArgument(0, format!("expected integer between {min} and {max}"));
+        *setting = value.ok_or_else(invalid)?;
     }
     Ok(number::count_to_value(*setting))
 }
 
-fn update_toggle<'a>(
+fn update_on_off_setting<'a>(
     args: Arguments<'a>,
-    setting: &mut Toggle,
+    setting: &mut OnOffSetting,
     allows_null: bool,
 ) -> Result<Value<'a>> {
     *setting = match args.get(0) {
         Value::Nil => *setting,
-        Value::Boolean(false) => Toggle::Off,
-        Value::Boolean(true) => Toggle::On,
+        Value::Boolean(false) => OnOffSetting::Off,
+        Value::Boolean(true) => OnOffSetting::On,
         _ => match args.string_at(0)? {
-            b"off" => Toggle::Off,
-            b"on" => Toggle::On,
-            b"null" if allows_null => Toggle::Null,
+            b"off" => OnOffSetting::Off,
+            b"on" => OnOffSetting::On,
+            b"null" if allows_null => OnOffSetting::Null,
             other => {
-                args.meter.charge_since_v5(2 * other.len())?;
+                args.meter.charge_work_from_version_5(2 * other.len())?;
                 let message = format!("invalid option '{}'", String::from_utf8_lossy(other));
                 return Err(Error::BadArgument(0, message));
             }
         },
     };
     match *setting {
-        Toggle::Null => args.meter.new_string("null"),
-        setting => Ok(Value::Boolean(setting == Toggle::On)),
+        OnOffSetting::Null => args.meter.new_string("null"),
+        setting => Ok(Value::Boolean(setting == OnOffSetting::On)),
     }
 }

@@ -8,10 +8,11 @@ use fastrand::Rng;
 use sunstar_base::{AlignedBuf, Incarnation, WallTime};
 use sunstar_wire::frame::trusted_frames;
 
+use self::NodeProcessState::{Down, Running, Starting};
 use super::*;
 use crate::fixtures::{initial_map, settings};
 use crate::registry::tests::Disk;
-use crate::{Incarnations, Output, Peering};
+use crate::{Output, PeerIncarnationTable, Peering};
 
 const NODES: usize = 5;
 const TIME_STEP: Micros = Micros::from_millis(20);
@@ -19,7 +20,7 @@ const TIME_STEP: Micros = Micros::from_millis(20);
 const DIAL_INTERVAL_MAX: Micros = Micros::from_millis(2_100);
 
 #[derive(Default)]
-enum Process {
+enum NodeProcessState {
     #[default]
     Down,
     Starting(Bootstrap),
@@ -27,36 +28,36 @@ enum Process {
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about one directory")]
-struct Directory {
+struct SimulatedDataDir {
     cluster: ClusterId,
     incarnation: Incarnation,
     /// Whether the directory was formatted for a first start, so that its node bootstraps the initial groups.
     is_founder: bool,
     /// Whether the directory took part in founding the original cluster, which has the data.
-    is_original: bool,
+    founded_original_cluster: bool,
     /// Whether the directory was formatted by the current process.
     is_new: bool,
-    has_rival: bool,
+    has_seen_rival_cluster: bool,
     peers: Disk,
 }
 
 #[derive(Default)]
-struct Machine {
-    process: Process,
-    directory: Option<Directory>,
+struct SimulatedNode {
+    process: NodeProcessState,
+    directory: Option<SimulatedDataDir>,
     is_paused: bool,
-    is_cut_off: bool,
+    is_partitioned: bool,
     /// For how long the process has run within reach of a node that has joined the first cluster.
-    reachable_for: Micros,
-    /// Whether the process was ever unable to reach any node that joined the original cluster.
+    time_in_reach_of_cluster: Micros,
+    /// Whether, at some point since it started, the process was cut off from all nodes of the original cluster.
     was_out_of_reach: bool,
 }
 
 struct World {
     random: Rng,
     now: Time,
-    machines: [Machine; NODES],
-    founders: usize,
+    machines: [SimulatedNode; NODES],
+    founder_count: usize,
     initial_state: InitialState,
     /// The cluster that has the data, once all nodes are in it.
     original_cluster: Option<ClusterId>,
@@ -75,56 +76,55 @@ fn node_index(address: &str) -> usize {
 }
 
 impl World {
-    fn founders_hash(&self) -> Founders {
-        founders(self.founders as u64)
+    fn initial_nodes_hash(&self) -> FoundingConfigHash {
+        founders(self.founder_count as u64)
     }
 
     fn start(&mut self, at: usize) {
-        let (founders, count, state) = (self.founders_hash(), self.founders, self.initial_state);
+        let (founders, count, state) =
+            (self.initial_nodes_hash(), self.founder_count, self.initial_state);
         let machine = &mut self.machines[at];
-        (machine.reachable_for, machine.was_out_of_reach) = (Micros(0), false);
+        (machine.time_in_reach_of_cluster, machine.was_out_of_reach) = (Micros(0), false);
         machine.process = match &machine.directory {
-            None => Process::Starting(new_node(node_id(at), count as u64, state, self.now)),
-            Some(directory) if directory.has_rival => Process::Down,
+            None => Starting(new_node(node_id(at), count as u64, state, self.now)),
+            Some(directory) if directory.has_seen_rival_cluster => Down,
             Some(directory) => {
                 let mut settings = settings(directory.cluster, node_id(at), directory.incarnation);
                 let founding = FoundingConfig { founders, groups: None, state };
                 settings.founding_config = directory.is_founder.then_some(founding);
                 let nodes =
                     if self.original_cluster == Some(directory.cluster) { NODES } else { count };
-                let met = Incarnations::parse(&directory.peers.text).unwrap();
+                let met = PeerIncarnationTable::parse(&directory.peers.file_contents).unwrap();
                 let map = Rc::new(initial_map(1..=nodes as u64, 1));
-                Process::Running(Box::new(Peering::new(self.now, settings, map, met)))
+                Running(Box::new(Peering::new(self.now, settings, map, met)))
             }
         };
     }
 
     fn kill(&mut self, at: usize) {
         let machine = &mut self.machines[at];
-        (machine.process, machine.is_paused) = (Process::Down, false);
+        (machine.process, machine.is_paused) = (Down, false);
         if let Some(directory) = &mut machine.directory {
             directory.is_new = false;
         }
     }
 
     fn format_directory(&mut self, at: usize, cluster: ClusterId, is_founder: bool) {
-        let (incarnation, peers) = (Incarnation(self.random.u64(1..)), Disk::default());
-        self.machines[at].directory = Some(Directory {
+        self.machines[at].directory = Some(SimulatedDataDir {
             cluster,
-            incarnation,
+            incarnation: Incarnation(self.random.u64(1..)),
             is_founder,
-            is_original: self.original_cluster.is_none(),
+            founded_original_cluster: self.original_cluster.is_none(),
             is_new: true,
-            has_rival: false,
-            peers,
+            has_seen_rival_cluster: false,
+            peers: Disk::default(),
         });
         self.start(at);
     }
 
     fn is_connected(&self, ends: [usize; 2]) -> bool {
-        let is_reachable =
-            |it: &Machine| !it.is_paused && !it.is_cut_off && !matches!(it.process, Process::Down);
-        ends.iter().all(|&at| is_reachable(&self.machines[at]))
+        let mut nodes = ends.iter().map(|&at| &self.machines[at]);
+        nodes.all(|it| !it.is_paused && !it.is_partitioned && !matches!(it.process, Down))
     }
 
     fn run(&mut self, millis: u64) {
@@ -135,9 +135,8 @@ impl World {
                     self.tick(at);
                 }
             }
-            while let Some((at, output)) =
-                (0..NODES).find_map(|at| Some((at, self.peering(at)?.poll()?)))
-            {
+            let poll = |world: &mut Self, at| Some((at, world.peering(at)?.poll()?));
+            while let Some((at, output)) = (0..NODES).find_map(|at| poll(self, at)) {
                 self.handle_output(at, output);
             }
             self.check_invariants();
@@ -145,24 +144,21 @@ impl World {
     }
 
     fn peering(&mut self, at: usize) -> Option<&mut Peering<u32>> {
-        match &mut self.machines[at].process {
-            Process::Running(peering) => Some(peering),
-            _ => None,
-        }
+        if let Running(peering) = &mut self.machines[at].process { Some(peering) } else { None }
     }
 
     fn tick(&mut self, at: usize) {
         let now = self.now;
         let inquiries = match &mut self.machines[at].process {
-            Process::Down => return,
-            Process::Running(peering) => return peering.tick(now),
-            Process::Starting(bootstrap) => bootstrap.tick(now),
+            Down => return,
+            Running(peering) => return peering.tick(now),
+            Starting(bootstrap) => bootstrap.tick(now),
         };
         let inquire = |(address, hello): (String, PeerHello)| {
-            (hello.wanted_node, self.handshake([at, node_index(&address)], &hello), address)
+            (hello.wanted_node, self.handshake(at, node_index(&address), &hello), address)
         };
         let replies: Vec<_> = inquiries.into_iter().map(inquire).collect();
-        let Process::Starting(bootstrap) = &mut self.machines[at].process else { unreachable!() };
+        let Starting(bootstrap) = &mut self.machines[at].process else { unreachable!() };
         for (node, reply, address) in replies {
             bootstrap.handle_reply(now, node, &address, reply.ok_or_else(String::new));
         }
@@ -175,7 +171,7 @@ impl World {
                     assert_eq!(self.initial_state, InitialState::Auto, "founding is forbidden");
                     self.outcome_counts[1] += 1;
                 }
-                let cluster = self.founders_hash().random_id(1, self.random.u32(..));
+                let cluster = self.initial_nodes_hash().random_id(1, self.random.u32(..));
                 self.format_directory(at, cluster, true);
             }
             Some(StartMode::FirstStart(cluster)) => self.format_directory(at, cluster, true),
@@ -186,13 +182,9 @@ impl World {
         }
     }
 
-    fn handshake(
-        &mut self,
-        ends @ [_, to]: [usize; 2],
-        hello: &PeerHello,
-    ) -> Option<PeerHelloReply> {
+    fn handshake(&mut self, from: usize, to: usize, hello: &PeerHello) -> Option<PeerHelloReply> {
         self.peering(to)?;
-        let (socket, mut bytes) = (self.connect(ends)?, Vec::new());
+        let (socket, mut bytes) = (self.connect([from, to])?, Vec::new());
         hello.encode(&mut bytes);
         self.deliver(to, socket, &bytes);
         while let Some(output) = self.peering(to)?.poll() {
@@ -222,10 +214,15 @@ impl World {
         let (now, machine) = (self.now, &mut self.machines[to]);
         for frame in trusted_frames(&AlignedBuf::copy_of(bytes)) {
             match (&mut machine.process, &mut machine.directory, PeerHello::parse(&frame)) {
-                (Process::Running(peering), Some(directory), _) => {
-                    peering.on_frame((now, WallTime(now.0)), socket, &frame, &mut directory.peers);
+                (Running(peering), Some(directory), _) => {
+                    peering.handle_frame(
+                        (now, WallTime(now.0)),
+                        socket,
+                        &frame,
+                        &mut directory.peers,
+                    );
                 }
-                (Process::Starting(bootstrap), _, Ok(hello)) => bootstrap.handle_hello(now, hello),
+                (Starting(bootstrap), _, Ok(hello)) => bootstrap.handle_hello(now, hello),
                 _ => {}
             }
         }
@@ -253,16 +250,16 @@ impl World {
                     peering.handle_close(now, socket);
                 }
             }
-            Output::RivalCluster(rival) => {
+            Output::RivalClusterFound(rival) => {
                 let directory = self.machines[from].directory.as_mut().unwrap();
-                assert!(!directory.is_original, "the cluster with the data yields");
-                if rival.has_no_acks && directory.is_new {
-                    let has_met_nobody = directory.peers.text.is_empty();
-                    assert!(self.founders > 1 && has_met_nobody, "it may have data");
+                assert!(!directory.founded_original_cluster, "the cluster with the data yields");
+                if rival.never_acknowledged_writes && directory.is_new {
+                    let has_met_nobody = directory.peers.file_contents.is_empty();
+                    assert!(self.founder_count > 1 && has_met_nobody, "it may have data");
                     self.machines[from].directory = None;
                     self.outcome_counts[2] += 1;
                 } else {
-                    directory.has_rival = true;
+                    directory.has_seen_rival_cluster = true;
                     self.outcome_counts[3] += 1;
                 }
                 self.kill(from);
@@ -274,26 +271,29 @@ impl World {
 
     fn check_invariants(&mut self) {
         let Some(first) = self.original_cluster else { return };
-        for at in 0..self.founders {
-            let is_reachable = (self.founders..NODES).any(|joined| self.is_connected([at, joined]));
+        for at in 0..self.founder_count {
+            let is_reachable =
+                (self.founder_count..NODES).any(|joined| self.is_connected([at, joined]));
             let machine = &mut self.machines[at];
-            machine.reachable_for =
-                Micros(if is_reachable { machine.reachable_for.0 + TIME_STEP.0 } else { 0 });
+            let in_reach = &mut machine.time_in_reach_of_cluster;
+            *in_reach = Micros(if is_reachable { in_reach.0 + TIME_STEP.0 } else { 0 });
             machine.was_out_of_reach |= !is_reachable;
             let in_wrong_cluster =
                 machine.directory.as_ref().is_some_and(|it| it.cluster != first && it.is_founder);
-            let may_be_unnoticed = machine.reachable_for <= DIAL_INTERVAL_MAX;
+            let may_be_unnoticed = machine.time_in_reach_of_cluster <= DIAL_INTERVAL_MAX;
             assert!(!in_wrong_cluster || may_be_unnoticed, "a second cluster serves");
         }
-        let is_refounded = |it: &Directory| it.cluster == first && it.is_founder && !it.is_original;
-        let begins_again = |it: &Machine| it.directory.as_ref().is_some_and(is_refounded);
-        let founders = &self.machines[..self.founders];
+        let is_refounded = |it: &SimulatedDataDir| {
+            it.cluster == first && it.is_founder && !it.founded_original_cluster
+        };
+        let begins_again = |it: &SimulatedNode| it.directory.as_ref().is_some_and(is_refounded);
+        let founders = &self.machines[..self.founder_count];
         assert!(!founders.iter().all(begins_again), "the first groups begin again");
     }
 
     /// Starts the initial nodes in random order, and then lets the remaining nodes join.
     fn form_cluster(&mut self) {
-        let mut order: Vec<usize> = (0..self.founders).collect();
+        let mut order: Vec<usize> = (0..self.founder_count).collect();
         self.random.shuffle(&mut order);
         for at in order {
             self.start(at);
@@ -302,15 +302,15 @@ impl World {
         }
         self.run(4_000);
         let cluster = self.clusters()[0].expect("the first node has founded");
-        assert_eq!(self.clusters()[..self.founders], vec![Some(cluster); self.founders]);
-        assert_ne!(cluster, self.founders_hash().derived_id(1));
+        assert_eq!(self.clusters()[..self.founder_count], vec![Some(cluster); self.founder_count]);
+        assert_ne!(cluster, self.initial_nodes_hash().derived_id(1));
         self.original_cluster = Some(cluster);
-        for at in 0..self.founders {
+        for at in 0..self.founder_count {
             let directory = self.machines[at].directory.as_ref().unwrap();
             assert!(directory.is_founder, "a first start was taken for a lost disk");
             self.start(at);
         }
-        (self.founders..NODES).for_each(|at| self.format_directory(at, cluster, false));
+        (self.founder_count..NODES).for_each(|at| self.format_directory(at, cluster, false));
         self.run(1_000);
     }
 
@@ -319,24 +319,26 @@ impl World {
     }
 
     fn inject_fault(&mut self) {
-        let (at, founder) = (self.random.usize(..NODES), self.random.usize(..self.founders));
+        let (at, founder) = (self.random.usize(..NODES), self.random.usize(..self.founder_count));
         match self.random.u8(..8) {
             0 => self.kill(at),
             1 => self.machines[at].is_paused ^= true,
-            2 => self.machines[at].is_cut_off ^= true,
+            2 => self.machines[at].is_partitioned ^= true,
             3 => {
-                let is_cut_off = self.random.bool();
-                self.machines[self.founders..].iter_mut().for_each(|it| it.is_cut_off = is_cut_off);
+                let is_partitioned = self.random.bool();
+                for machine in &mut self.machines[self.founder_count..] {
+                    machine.is_partitioned = is_partitioned;
+                }
             }
             4 if let Some(directory) = &mut self.machines[at].directory => {
                 directory.peers.is_full ^= true;
             }
             5 => self.wipe(founder),
             6 => {
-                (0..self.founders).for_each(|at| self.kill(at));
-                (0..self.founders).for_each(|at| self.wipe(at));
+                (0..self.founder_count).for_each(|at| self.kill(at));
+                (0..self.founder_count).for_each(|at| self.wipe(at));
             }
-            _ if matches!(self.machines[at].process, Process::Down) => self.start(at),
+            _ if matches!(self.machines[at].process, Down) => self.start(at),
             _ => {}
         }
     }
@@ -350,16 +352,15 @@ impl World {
     /// Ends all faults. Like an operator, wipes the nodes that stopped for a conflicting cluster or joined a second one.
     fn heal(&mut self) {
         for machine in &mut self.machines {
-            (machine.is_paused, machine.is_cut_off) = (false, false);
+            (machine.is_paused, machine.is_partitioned) = (false, false);
         }
         for _ in 0..3 {
             for at in 0..NODES {
-                let in_wrong_cluster =
-                    |it: &Directory| !it.is_founder && Some(it.cluster) != self.original_cluster;
-                if self.machines[at].directory.as_ref().is_some_and(in_wrong_cluster) {
+                let joined = self.machines[at].directory.as_ref().filter(|it| !it.is_founder);
+                if joined.is_some_and(|it| Some(it.cluster) != self.original_cluster) {
                     self.wipe(at);
-                } else if matches!(self.machines[at].process, Process::Down) {
-                    self.machines[at].directory.take_if(|it| it.has_rival);
+                } else if matches!(self.machines[at].process, Down) {
+                    self.machines[at].directory.take_if(|it| it.has_seen_rival_cluster);
                     self.start(at);
                 }
             }
@@ -369,7 +370,7 @@ impl World {
 }
 
 #[test]
-fn a_wiped_founder_serves_no_second_cluster_while_reachable() {
+fn a_reachable_wiped_initial_node_never_serves_a_second_cluster() {
     let mut seen = [0; 4];
     for seed in 0..200 {
         println!("seed {seed}");
@@ -377,7 +378,7 @@ fn a_wiped_founder_serves_no_second_cluster_while_reachable() {
             random: Rng::with_seed(seed),
             now: Time(0),
             machines: Default::default(),
-            founders: if seed % 2 == 0 { 1 } else { 3 },
+            founder_count: if seed % 2 == 0 { 1 } else { 3 },
             initial_state: InitialState::Auto,
             original_cluster: None,
             sockets: Vec::new(),

@@ -1,9 +1,9 @@
 //! Tests three backup runners and the catalogue under pauses, crashes, late messages, lost disks, unmounted shares and
-//! stores that fail or corrupt. Any node works at any time, which is more than the shard master would ask.
+//! stores that fail or corrupt. Any node may do backup work at any time, which is harsher than in production.
 //!
 //! Restores begin and are interrupted, and another cluster writes to the same location.
 //!
-//! A pause is a call that runs other nodes' work before it returns.
+//! To simulate a paused node, one of its calls runs the other nodes' work before it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,21 +21,21 @@ const OTHER_CLUSTER: ClusterId = ClusterId(2);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Storage {
     #[default]
-    Bucket,
+    S3Bucket,
     NetworkShare,
     LocalDisks,
 }
 
 /// The true state of a backup in the model.
 #[derive(Debug, Default)]
-struct Backup {
+struct ModelBackupState {
     /// The backup's ID, which also gives the order of creation.
     id: u64,
     cluster: ClusterId,
     /// When the backup entered the catalogue, and under which schedule number.
-    listed_at: Option<(u64, u64)>,
+    catalogued_at: Option<(u64, u64)>,
     was_complete: bool,
-    /// The disk and number of each of the backup's files. Disk 0 is the network share or the bucket.
+    /// The backup's files, as (disk, file number) pairs. Disk 0 is the network share or the bucket.
     files: BTreeSet<(u64, u64)>,
     /// Whether a file is damaged or the backup captured an unfinished restore. Verification detects both.
     is_corrupt: bool,
@@ -48,13 +48,13 @@ struct World {
     seed: u64,
     rng: Rng,
     storage: Storage,
-    version: ClusterVersion,
+    cluster_version: ClusterVersion,
     has_faults: bool,
     now_ms: u64,
-    catalogue: Catalogue,
+    catalogue: BackupCatalogue,
     schedule_number: u64,
     delayed_changes: Vec<CatalogueChange>,
-    backups: BTreeMap<String, Backup>,
+    backups: BTreeMap<String, ModelBackupState>,
     unmounted_nodes: BTreeSet<NodeId>,
     busy_nodes: BTreeSet<NodeId>,
     /// The number of faults that have destroyed backup files.
@@ -64,26 +64,26 @@ struct World {
     request_count: u64,
     /// The `request_count` at which a request fails, and at which a listing omits a file; 0 disables each fault.
     failing_request: u64,
-    partial_listing_request: u64,
+    partial_listing_at_request: u64,
     /// The location of a backup whose size lookup always fails.
     unreadable_backup: Option<String>,
     /// The source of a restore that was interrupted.
-    restore_source: Option<String>,
-    restore_state_changes: u64,
+    interrupted_restore_source: Option<String>,
+    restore_source_change_count: u64,
 }
 
 /// One node's access to the mock backup store and shard master, for one run of its backup tasks.
 struct MockBackupAccess<'a> {
     world: &'a mut World,
     node: NodeId,
-    is_dead: bool,
-    /// [`World::file_loss_count`] (faults that destroyed files) when this node last verified a backup.
+    has_node_crashed: bool,
+    /// The number of file-destroying faults ([`World::file_loss_count`]) when this node last verified a backup.
     file_losses_seen: Option<u64>,
-    /// The value of [`World::restore_state_changes`] when the node began this round of backup work.
+    /// The value of [`World::restore_source_change_count`] when the node began this round of backup work.
     restore_changes_seen: u64,
 }
 
-impl Backup {
+impl ModelBackupState {
     fn file_count_on_disk(&self, disk: u64) -> u64 {
         self.files.iter().filter(|it| it.0 == disk).count() as u64
     }
@@ -94,12 +94,13 @@ impl Backup {
 }
 
 impl World {
-    fn new(seed: u64, storage: Storage, version: ClusterVersion) -> Self {
-        Self { seed, rng: Rng::with_seed(seed), storage, version, ..Self::default() }
+    fn new(seed: u64, storage: Storage, cluster_version: ClusterVersion) -> Self {
+        Self { seed, rng: Rng::with_seed(seed), storage, cluster_version, ..Self::default() }
     }
 
     fn set_schedule(&mut self, place: &str, keep: u32, keep_s: u32) {
-        let to = format!("{}/{place}", if self.storage == Storage::Bucket { "s3://b" } else { "" });
+        let to =
+            format!("{}/{place}", if self.storage == Storage::S3Bucket { "s3://b" } else { "" });
         let is_continued = self.catalogue.schedule.as_ref().is_some_and(|it| it.to == to);
         self.schedule_number += u64::from(!is_continued);
         let schedule = Schedule { to, every_s: 1, keep, keep_s, since_ms: 0 };
@@ -109,12 +110,12 @@ impl World {
     /// Applies `change` with the checks of both the shard master's leader and its replicas.
     fn apply(&mut self, change: &CatalogueChange) {
         self.now_ms += 1;
-        if self.version.rules().guards_backups() || self.catalogue.accepts_change(change) {
-            self.catalogue.apply(change, self.now_ms, self.version);
+        if self.cluster_version.rules().guards_backups() || self.catalogue.accepts_change(change) {
+            self.catalogue.apply(change, self.now_ms, self.cluster_version);
         }
         for entry in &self.catalogue.backups {
             let run = self.backups.get_mut(&entry.location).expect("it was named");
-            run.listed_at.get_or_insert((self.now_ms, self.schedule_number));
+            run.catalogued_at.get_or_insert((self.now_ms, self.schedule_number));
             run.was_complete |= entry.stage() == BackupStage::Complete;
         }
         self.check_listed_are_intact();
@@ -141,12 +142,12 @@ impl World {
     }
 
     fn run_tasks(&mut self, node: NodeId, tasks: &NodeTasks) -> Result<(), BackupFailure> {
-        let restore_changes_seen = self.restore_state_changes;
+        let restore_changes_seen = self.restore_source_change_count;
         let mut worker = MockBackupAccess {
             restore_changes_seen,
             world: self,
             node,
-            is_dead: false,
+            has_node_crashed: false,
             file_losses_seen: None,
         };
         BackupRunner::new(node, &mut worker).run(tasks)
@@ -174,11 +175,11 @@ impl World {
             49..70 => _ = self.unmounted_nodes.remove(&node),
             70 => {
                 let (disk, first) = (self.rng.u64(..4), self.rng.u64(..2));
-                self.lose_parts(|_, part| part.0 == disk && part.1 >= first);
+                self.lose_backup_files(|_, part| part.0 == disk && part.1 >= first);
             }
             71..74 => {
                 let newest = self.catalogue.complete_backups().next().map(|it| it.location.clone());
-                self.lose_parts(|location, _| Some(location) == newest.as_ref());
+                self.lose_backup_files(|location, _| Some(location) == newest.as_ref());
             }
             74..77 => {
                 let (keep, keep_s) = [(1, 0), (2, 0), (0, 2)][self.rng.usize(..3)];
@@ -189,22 +190,24 @@ impl World {
             78 => self.now_ms += 1 << 35,
             79..82 => self.add_foreign_backup(),
             82..86 => self.restore(),
-            86..110 if self.restore_source.is_some() => self.restore(),
+            86..110 if self.interrupted_restore_source.is_some() => self.restore(),
             _ => {}
         }
     }
 
-    fn add_backup(&mut self, root: &str, run: Backup) -> String {
+    fn add_backup(&mut self, root: &str, run: ModelBackupState) -> String {
         let location =
             BackupName::next_after(&[], "2026-01-01T00:00:00.000Z", self.rng.u32(..)).path_in(root);
-        self.backups.insert(location.clone(), Backup { id: self.backups.len() as u64, ..run });
+        self.backups
+            .insert(location.clone(), ModelBackupState { id: self.backups.len() as u64, ..run });
         location
     }
 
     fn add_foreign_backup(&mut self) {
         let Some(Schedule { to, .. }) = self.catalogue.schedule.clone() else { return };
         let files = (0..self.rng.u64(1..=FILES_PER_BACKUP)).map(|it| (0, it)).collect();
-        self.add_backup(&to, Backup { cluster: OTHER_CLUSTER, files, ..Backup::default() });
+        let backup = ModelBackupState { cluster: OTHER_CLUSTER, files, ..Default::default() };
+        self.add_backup(&to, backup);
     }
 
     /// Simulates a possibly interrupted restore of the newest intact backup on the network share or in the bucket.
@@ -212,18 +215,18 @@ impl World {
         let mut present: Vec<_> =
             self.backups.iter().filter(|it| it.1.file_count_on_disk(0) > 0).collect();
         present.sort_by_key(|it| std::cmp::Reverse(it.1.id));
-        let stored = |(location, run): (&String, &Backup)| StoredBackup {
+        let stored = |(location, run): (&String, &ModelBackupState)| StoredBackup {
             location: location.clone(),
             identity: run.files.contains(&(0, 0)).then_some((run.id, run.cluster)),
         };
         let stored: Vec<_> = present.into_iter().map(stored).collect();
-        let (earlier, seed) = (self.restore_source.clone(), self.seed);
+        let (earlier, seed) = (self.interrupted_restore_source.clone(), self.seed);
         let resumed_backup = earlier.as_ref().map(|it| self.backups[it].id);
         let query =
             BackupFilter { source: None, target_cluster: Some(OWN_CLUSTER), resumed_backup };
-        let candidates = query.candidates(&stored).unwrap_or_else(|_| {
+        let candidates = query.restorable_backups(&stored).unwrap_or_else(|_| {
             self.events.insert("is one of two clusters'".to_owned());
-            BackupFilter { source: Some(OWN_CLUSTER), ..query }.candidates(&stored).unwrap()
+            BackupFilter { source: Some(OWN_CLUSTER), ..query }.restorable_backups(&stored).unwrap()
         });
         let is_whole = |it: &String| {
             self.backups[it].is_intact()
@@ -237,11 +240,11 @@ impl World {
             let is_own = chosen.iter().all(|it| self.backups[it].cluster == OWN_CLUSTER);
             assert!(is_own, "seed {seed}: {chosen:?}");
         }
-        self.restore_source = chosen.filter(|_| self.rng.bool());
-        self.restore_state_changes += u64::from(self.restore_source != earlier);
+        self.interrupted_restore_source = chosen.filter(|_| self.rng.bool());
+        self.restore_source_change_count += u64::from(self.interrupted_restore_source != earlier);
     }
 
-    fn lose_parts(&mut self, is_lost: impl Fn(&String, &(u64, u64)) -> bool) {
+    fn lose_backup_files(&mut self, is_lost: impl Fn(&String, &(u64, u64)) -> bool) {
         self.file_loss_count += 1;
         for (location, run) in &mut self.backups {
             run.is_damaged |= run.files.iter().any(|part| is_lost(location, part));
@@ -249,7 +252,7 @@ impl World {
         }
     }
 
-    fn intact_count(&self) -> usize {
+    fn intact_backup_count(&self) -> usize {
         self.backups.values().filter(|it| it.is_intact()).count()
     }
 }
@@ -260,11 +263,11 @@ impl MockBackupAccess<'_> {
         let world = &mut *self.world;
         world.now_ms += 100;
         world.request_count += 1;
-        if world.has_faults && !self.is_dead {
+        if world.has_faults && !self.has_node_crashed {
             world.maybe_inject_fault();
-            self.is_dead = world.rng.u32(..200) == 0;
+            self.has_node_crashed = world.rng.u32(..200) == 0;
         }
-        if self.is_dead
+        if self.has_node_crashed
             || world.request_count == world.failing_request
             || world.has_faults && world.rng.u32(..100) == 0
         {
@@ -275,21 +278,22 @@ impl MockBackupAccess<'_> {
         Ok(if is_local { self.node.0 } else { 0 })
     }
 
-    fn backup_mut(&mut self, location: &str) -> &mut Backup {
+    fn backup_mut(&mut self, location: &str) -> &mut ModelBackupState {
         self.world.backups.get_mut(location).expect("it was named")
     }
 
-    /// Asserts that a backup being deleted has an intact successor, unless files were lost since the verification.
+    /// Asserts that a backup is deleted only if a newer intact one exists, unless that one lost files after it was
+    /// verified.
     fn assert_has_newer_backup(&self, location: &str) {
         let World { backups, file_loss_count, seed, .. } = &*self.world;
         let run = &backups[location];
         assert_eq!(run.cluster, OWN_CLUSTER, "seed {seed}: {location}");
         // A restore may choose a backup whose deletion is already decided.
-        let is_source = self.world.restore_source.as_deref() == Some(location)
-            && self.restore_changes_seen == self.world.restore_state_changes;
+        let is_source = self.world.interrupted_restore_source.as_deref() == Some(location)
+            && self.restore_changes_seen == self.world.restore_source_change_count;
         assert!(!is_source, "seed {seed}: a restore needs {location}");
-        let is_later = |it: &Backup| {
-            it.listed_at.zip(run.listed_at).is_some_and(|(a, b)| a.0 > b.0 && a.1 == b.1)
+        let is_later = |it: &ModelBackupState| {
+            it.catalogued_at.zip(run.catalogued_at).is_some_and(|(a, b)| a.0 > b.0 && a.1 == b.1)
         };
         let has_successor = backups.values().any(|it| is_later(it) && it.is_intact());
         let is_excused = self.file_losses_seen.is_some_and(|at| at < *file_loss_count);
@@ -300,8 +304,8 @@ impl MockBackupAccess<'_> {
     }
 }
 
-impl BackupAccess for MockBackupAccess<'_> {
-    fn catalogue(&mut self) -> Result<Catalogue, String> {
+impl BackupIo for MockBackupAccess<'_> {
+    fn catalogue(&mut self) -> Result<BackupCatalogue, String> {
         self.begin_request().map(|_| self.world.catalogue.clone())
     }
 
@@ -318,12 +322,13 @@ impl BackupAccess for MockBackupAccess<'_> {
     }
 
     fn is_restoring(&mut self) -> Result<bool, String> {
-        self.begin_request().map(|_| self.world.restore_source.is_some())
+        self.begin_request().map(|_| self.world.interrupted_restore_source.is_some())
     }
 
     fn name(&mut self, root: &str) -> Result<String, String> {
         self.begin_request()?;
-        Ok(self.world.add_backup(root, Backup { cluster: OWN_CLUSTER, ..Backup::default() }))
+        let backup = ModelBackupState { cluster: OWN_CLUSTER, ..ModelBackupState::default() };
+        Ok(self.world.add_backup(root, backup))
     }
 
     fn take(&mut self, location: &str) -> Result<(u64, u64), String> {
@@ -331,7 +336,7 @@ impl BackupAccess for MockBackupAccess<'_> {
             let disk = self.begin_request()?;
             self.backup_mut(location).files.insert((disk, number));
         }
-        self.backup_mut(location).is_corrupt = self.world.restore_source.is_some()
+        self.backup_mut(location).is_corrupt = self.world.interrupted_restore_source.is_some()
             || self.world.has_faults && self.world.rng.u32(..15) == 0;
         Ok((self.world.now_ms, FILES_PER_BACKUP))
     }
@@ -351,7 +356,7 @@ impl BackupAccess for MockBackupAccess<'_> {
         if self.world.unreadable_backup.as_deref() == Some(location) {
             return Err("it is unreadable".to_owned());
         }
-        let hidden = u64::from(self.world.request_count == self.world.partial_listing_request);
+        let hidden = u64::from(self.world.request_count == self.world.partial_listing_at_request);
         Ok(self.backup_mut(location).file_count_on_disk(disk).saturating_sub(hidden))
     }
 
@@ -374,7 +379,7 @@ impl BackupAccess for MockBackupAccess<'_> {
 fn newest_intact_backup_survives_and_listed_ones_are_readable() {
     let mut events = BTreeSet::new();
     for seed in 0..240 {
-        let storage = [Storage::Bucket, Storage::NetworkShare, Storage::LocalDisks]
+        let storage = [Storage::S3Bucket, Storage::NetworkShare, Storage::LocalDisks]
             [usize::try_from(seed % 3).unwrap()];
         let version = if seed % 2 == 0 { ClusterVersion::FIFTH } else { ClusterVersion::SIXTH };
         let mut world = World::new(seed, storage, version);
@@ -383,11 +388,11 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
         (0..25).for_each(|_| world.run_random_node());
 
         (world.has_faults, world.unmounted_nodes) = (false, BTreeSet::new());
-        world.restore_source = None;
+        world.interrupted_restore_source = None;
         world.set_schedule("a", 2, 0);
         for node in NODE_IDS {
             if let Err(failure) = world.run_node(node, true) {
-                let is_excused = failure.backups_are_missing && storage != Storage::Bucket;
+                let is_excused = failure.misses_backups && storage != Storage::S3Bucket;
                 assert!(is_excused, "seed {seed}: {failure:?}");
                 continue;
             }
@@ -395,8 +400,9 @@ fn newest_intact_backup_survives_and_listed_ones_are_readable() {
                 assert!(world.backups[&entry.location].is_intact(), "seed {seed}: {entry:?}");
             }
         }
-        if storage == Storage::Bucket {
-            assert_eq!(world.catalogue.scheduled().count(), 2, "seed {seed}: all else is deleted");
+        if storage == Storage::S3Bucket {
+            let kept = world.catalogue.scheduled_backups().count();
+            assert_eq!(kept, 2, "seed {seed}: all else is deleted");
         }
         events.append(&mut world.events);
     }
@@ -426,66 +432,66 @@ fn world_with_backups(storage: Storage, keep: u32, backup_nodes: &[u64]) -> Worl
 }
 
 #[test]
-fn an_unmounted_share_gets_no_backup_and_keeps_its_entries() {
+fn an_unmounted_network_share_gets_no_backup_and_its_backups_stay_listed() {
     let mut world = world_with_backups(Storage::NetworkShare, 2, &[1, 1, 1]);
     let (before, node) = (world.catalogue.clone(), NodeId(2));
     world.unmounted_nodes.extend(NODE_IDS);
-    assert!(world.run_node(NodeId(1), true).unwrap_err().backups_are_missing);
+    assert!(world.run_node(NodeId(1), true).unwrap_err().misses_backups);
     let tasks =
         NodeTasks { back_up: Some(String::new()), doubts_directory: true, ..NodeTasks::default() };
-    assert!(!world.run_tasks(node, &tasks).unwrap_err().backups_are_missing);
+    assert!(!world.run_tasks(node, &tasks).unwrap_err().misses_backups);
     assert_eq!((&world.catalogue, world.backups.len()), (&before, 3));
     world.unmounted_nodes.clear();
     world.run_node(NodeId(1), true).unwrap();
-    assert_eq!((world.catalogue.backups.len(), world.intact_count()), (2, 2));
+    assert_eq!((world.catalogue.backups.len(), world.intact_backup_count()), (2, 2));
 }
 
 #[test]
 fn a_node_with_a_directory_of_its_own_keeps_its_newest_backup() {
     let mut world = world_with_backups(Storage::LocalDisks, 2, &[1, 1, 2, 2, 2]);
-    assert_eq!(world.intact_count(), 4);
+    assert_eq!(world.intact_backup_count(), 4);
     world.run_node(NodeId(1), false).unwrap();
-    assert_eq!((world.catalogue.backups.len(), world.intact_count()), (3, 3));
+    assert_eq!((world.catalogue.backups.len(), world.intact_backup_count()), (3, 3));
 }
 
 #[test]
 fn a_backup_that_is_gone_does_not_count_as_kept() {
     let mut world = world_with_backups(Storage::NetworkShare, 3, &[1, 1, 2]);
     let newest = world.catalogue.backups[2].location.clone();
-    world.lose_parts(|location, _| *location == newest);
+    world.lose_backup_files(|location, _| *location == newest);
     world.run_node(NodeId(1), true).unwrap();
-    assert_eq!(world.intact_count(), 3);
+    assert_eq!(world.intact_backup_count(), 3);
 }
 
 #[test]
 fn older_backups_are_kept_if_the_newest_is_corrupt() {
-    let mut world = world_with_backups(Storage::Bucket, 2, &[1, 1]);
+    let mut world = world_with_backups(Storage::S3Bucket, 2, &[1, 1]);
     let newest = world.backups.get_mut(&world.catalogue.backups[1].location).unwrap();
     (newest.is_corrupt, newest.is_damaged) = (true, true);
     world.set_schedule("a", 1, 0);
     assert_eq!(world.run_node(NodeId(1), false).unwrap_err().cause, "it is damaged");
-    assert_eq!(world.intact_count(), 1);
+    assert_eq!(world.intact_backup_count(), 1);
 }
 
 #[test]
 fn a_schedule_that_keeps_all_lists_only_the_newest() {
-    let mut world = world_with_backups(Storage::Bucket, Schedule::KEEP_ALL, &[1]);
+    let mut world = world_with_backups(Storage::S3Bucket, Schedule::KEEP_ALL, &[1]);
     let first = world.catalogue.backups[0].clone();
     for random in 1..KEPT_BACKUPS_MAX {
         let location =
             BackupName::next_after(&[], "2026-01-02T00:00:00.000Z", random).path_in("s3://b/a");
         let files = (0..FILES_PER_BACKUP).map(|it| (0, it)).collect();
-        world.backups.insert(location.clone(), Backup { files, ..Backup::default() });
+        world.backups.insert(location.clone(), ModelBackupState { files, ..Default::default() });
         world.catalogue.backups.push(BackupEntry { location, ..first.clone() });
     }
     world.run_node(NodeId(1), true).unwrap();
-    assert_eq!((world.catalogue.backups.len(), world.intact_count()), (500, 501));
+    assert_eq!((world.catalogue.backups.len(), world.intact_backup_count()), (500, 501));
     assert_eq!(world.catalogue.find(&first.location), None);
 }
 
 #[test]
 fn entries_sharing_a_location_are_unlisted_without_deleting_files() {
-    let mut world = world_with_backups(Storage::Bucket, 1, &[1]);
+    let mut world = world_with_backups(Storage::S3Bucket, 1, &[1]);
     let (root, mut entry) = ("s3://b/a?region=x", world.catalogue.backups.remove(0));
     world.catalogue.schedule.as_mut().unwrap().to = root.to_owned();
     let run = world.backups.remove(&entry.location).unwrap();
@@ -495,12 +501,12 @@ fn entries_sharing_a_location_are_unlisted_without_deleting_files() {
     assert_eq!(world.catalogue.status(None, 0).newest_ms, None);
     let failure = world.run_node(NodeId(1), true).unwrap_err();
     assert!(failure.cause.contains("would share one location"));
-    assert_eq!((world.catalogue.backups.len(), world.intact_count()), (0, 1));
+    assert_eq!((world.catalogue.backups.len(), world.intact_backup_count()), (0, 1));
 }
 
 #[test]
-fn an_error_or_a_short_listing_at_any_call_costs_no_backup() {
-    for storage in [Storage::Bucket, Storage::NetworkShare, Storage::LocalDisks] {
+fn no_backup_is_lost_after_a_store_error_or_incomplete_listing() {
+    for storage in [Storage::S3Bucket, Storage::NetworkShare, Storage::LocalDisks] {
         for (keep, is_short) in
             [(3, false), (3, true), (Schedule::KEEP_ALL, false), (Schedule::KEEP_ALL, true)]
         {
@@ -508,7 +514,7 @@ fn an_error_or_a_short_listing_at_any_call_costs_no_backup() {
                 let mut world = world_with_backups(storage, keep, &[1, 1, 1]);
                 let (before, at) = (world.catalogue.backups.clone(), world.request_count + call);
                 *(if is_short {
-                    &mut world.partial_listing_request
+                    &mut world.partial_listing_at_request
                 } else {
                     &mut world.failing_request
                 }) = at;
@@ -521,7 +527,7 @@ fn an_error_or_a_short_listing_at_any_call_costs_no_backup() {
                     break;
                 }
                 world.run_node(NodeId(1), true).expect(&case);
-                assert_eq!(world.catalogue.backups.len(), world.intact_count(), "{case}");
+                assert_eq!(world.catalogue.backups.len(), world.intact_backup_count(), "{case}");
             }
         }
     }
@@ -532,16 +538,16 @@ fn an_inaccessible_backup_stays_listed_and_blocks_no_new_one() {
     let mut world = world_with_backups(Storage::NetworkShare, 2, &[1, 1]);
     world.unreadable_backup = Some(world.catalogue.backups[1].location.clone());
     assert!(world.run_node(NodeId(1), true).unwrap_err().cause.contains("unreadable"));
-    assert_eq!((world.catalogue.complete_backups().count(), world.intact_count()), (3, 3));
+    assert_eq!((world.catalogue.complete_backups().count(), world.intact_backup_count()), (3, 3));
 }
 
 #[test]
 fn nothing_is_taken_or_deleted_during_a_restore() {
-    let mut world = world_with_backups(Storage::Bucket, 2, &[1, 1]);
-    world.restore_source = Some(world.catalogue.backups[0].location.clone());
+    let mut world = world_with_backups(Storage::S3Bucket, 2, &[1, 1]);
+    world.interrupted_restore_source = Some(world.catalogue.backups[0].location.clone());
     world.set_schedule("a", 1, 0);
     for takes in [true, false] {
         assert_eq!(world.run_node(NodeId(1), takes).unwrap_err().cause, RESTORING_ERROR);
     }
-    assert_eq!((world.backups.len(), world.intact_count()), (2, 2));
+    assert_eq!((world.backups.len(), world.intact_backup_count()), (2, 2));
 }

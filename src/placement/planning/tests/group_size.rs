@@ -23,8 +23,9 @@ fn spreading_under_memory_pressure_uses_many_groups_and_cores() {
     let mut cores = BTreeMap::<_, u64>::new();
     for (group, bytes) in world.group_sizes() {
         assert!(bytes <= 8 << 30, "{group} has {bytes}");
-        for &node in &world.map().group(group).unwrap().members {
-            *cores.entry((node, ShardMap::home_core(group, CORES_PER_NODE))).or_default() += bytes;
+        for &node in &world.shard_map().group(group).unwrap().members {
+            *cores.entry((node, ShardMap::core_of_group(group, CORES_PER_NODE))).or_default() +=
+                bytes;
         }
     }
     assert!(world.group_sizes().len() <= 30, "{cores:?}");
@@ -35,7 +36,7 @@ fn spreading_under_memory_pressure_uses_many_groups_and_cores() {
 fn a_single_group_is_split_only_with_an_explicit_size_limit() {
     let mut world = large_cluster(3, 60);
     assert_eq!((world.converge().len(), world.group_sizes().len()), (0, 1));
-    let message = world.supervisor.respond(NodeId(1), NodeId(1)).spreading.unwrap();
+    let message = world.placement_supervisor.respond(NodeId(1), NodeId(1)).spreading.unwrap();
     assert!(message.contains("a restart takes roughly 8 min"), "{message}");
     set_size_limit(&mut world, 20 << 30);
     assert_eq!(world.converge().len(), 1);

@@ -5,6 +5,12 @@ use super::*;
 /// The total size of all slots at a `fill_percent` of 100.
 const GIB: u64 = 1 << 30;
 
+/// Returns the view of leader `n1`, in which no group's members match the map yet.
+fn master_view(master: &Master, cluster_version: ClusterVersion) -> MasterView<'_> {
+    static NO_GROUPS: BTreeSet<GroupId> = BTreeSet::new();
+    MasterView { master, cluster_version, leader: NodeId(1), groups_matching_map: &NO_GROUPS }
+}
+
 impl World {
     /// Creates a cluster that starts with all slots in one group. `mebibytes` gives each node's memory.
     pub(super) fn with_gathered_slots(mebibytes: &[u64], zones: u64) -> Self {
@@ -13,11 +19,9 @@ impl World {
             state.memory = size << 20;
         }
         world.set_policy(PolicyOverrides::for_new_cluster(true)).unwrap();
-        let (master, converged_groups) = (&world.master, &BTreeSet::new());
-        let view =
-            MasterView { master, version: world.version, leader: NodeId(1), converged_groups };
-        let command = world.supervisor.layout_command(Time(0), view, Layout::New).unwrap();
-        world.apply(&command).unwrap();
+        let view = master_view(&world.master, world.cluster_version);
+        let command = world.placement_supervisor.checked_layout_command(Time(0), view, Layout::New);
+        world.apply(&command.unwrap()).unwrap();
         world
     }
 
@@ -27,7 +31,7 @@ impl World {
         world
     }
 
-    fn drain(&mut self, id: u64) -> Result<(), SafetyViolation> {
+    fn drain_node(&mut self, id: u64) -> Result<(), SafetyViolation> {
         self.submit(Command::Drain(NodeId(id)))
     }
 
@@ -39,13 +43,11 @@ impl World {
     fn request(&mut self, request: &OperatorRequest) -> Result<(), SafetyViolation> {
         let command = loop {
             let (now, down) = (self.now(), &self.down_since.keys().copied().collect());
-            let (master, converged_groups) = (&self.master, &BTreeSet::new());
-            let view =
-                MasterView { master, version: self.version, leader: NodeId(1), converged_groups };
-            match self.supervisor.admit_request(now, view, down, request) {
-                AdmissionVerdict::Admitted(command) => break command,
-                AdmissionVerdict::Refused(violation) => return Err(violation),
-                AdmissionVerdict::Deferred => self.step_descriptions = self.run(2),
+            let view = master_view(&self.master, self.cluster_version);
+            match self.placement_supervisor.admit_request(now, view, down, request) {
+                OperatorRequestVerdict::Admitted(command) => break command,
+                OperatorRequestVerdict::Refused(violation) => return Err(violation),
+                OperatorRequestVerdict::Deferred => self.step_descriptions = self.run(2),
             }
         };
         let (before, held, policy) =
@@ -63,7 +65,7 @@ impl World {
         }
         if self.master.policy().replicas >= policy.replicas {
             let pairs = kept.iter().map(|it| (it.0.id, it.0.id)).collect();
-            self.assert_tolerance(&before, pairs, &format!("{command:?}"));
+            self.assert_fault_tolerance(&before, pairs, &format!("{command:?}"));
         }
         Ok(())
     }
@@ -93,8 +95,7 @@ impl World {
 
     fn set_maintenance(&mut self, id: u64, is_away: bool) {
         let maintenance = vec![(NodeId(id), is_away)];
-        _ = self
-            .apply(&Command::SetPolicy(PolicyChange { maintenance, ..PolicyChange::default() }));
+        _ = self.apply(&Command::SetPolicy(PolicyChange { maintenance, ..Default::default() }));
     }
 
     fn owner_count(&self) -> usize {
@@ -125,14 +126,14 @@ fn keys_stay_in_one_group_on_any_number_of_nodes_until_one_is_half_full() {
     for (founders, zones) in [(1, 0), (3, 0), (5, 0), (6, 3)] {
         let mut world = World::with_gathered_slots(&vec![4_096; founders], zones);
         world.converge();
-        let leader = world.map().groups[0].preferred_leader;
+        let leader = world.shard_map().groups[0].preferred_leader;
         for id in founders as u64 + 1..=6 {
             world.add_node(id, 4_096, "").unwrap();
         }
         world.fill_percent = 199;
         assert_eq!((world.converge(), world.owner_count()), (vec![], 1), "{founders} founders");
-        assert_eq!(world.map().groups[0].preferred_leader, leader);
-        let message = world.supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
+        assert_eq!(world.shard_map().groups[0].preferred_leader, leader);
+        let message = world.placement_supervisor.respond(NodeId(0), NodeId(1)).spreading.unwrap();
         assert!(message.contains("over half of its memory"), "{message}");
         assert!(message.ends_with("uses 50%."), "{message}");
 
@@ -157,7 +158,7 @@ fn a_node_that_is_nearly_full_is_relieved_at_the_first_report() {
 #[test]
 fn before_version_6_keys_spread_one_step_at_a_time() {
     let mut world = World::with_gathered_slots(&[1_900; 3], 0);
-    world.version = ClusterVersion::FIFTH;
+    world.cluster_version = ClusterVersion::FIFTH;
     world.add_node(4, 1_900, "").unwrap();
     assert!(world.converge().len() > 2 && world.fullest_node_percent() <= 50);
 }
@@ -216,10 +217,10 @@ fn a_node_that_is_too_small_gets_its_replica_once_that_fits() {
 fn an_oversized_change_is_rejected_unless_forced() {
     for version in [ClusterVersion::FIFTH, ClusterVersion::SIXTH] {
         let mut world = World::converged_with_memory(&[1_000; 5]);
-        world.drain(5).unwrap();
+        world.drain_node(5).unwrap();
         world.run(700);
-        world.version = version;
-        let violation = world.drain(4).unwrap_err().to_string();
+        world.cluster_version = version;
+        let violation = world.drain_node(4).unwrap_err().to_string();
         assert!(violation.contains(" would hold 1024.0 MiB of its 1000.0 MiB"), "{violation}");
         _ = world.submit(Command::Arrange(Layout::Pinned));
         assert!(world.owner_count() > 1, "no group has room for all keys");
@@ -242,20 +243,20 @@ fn a_replica_that_fits_on_no_single_node_is_split_for_a_drain_or_a_repair() {
             assert!(world.waits().ends_with(" min"), "{}", world.waits());
             world.run(300);
         } else {
-            world.drain(3).unwrap();
+            world.drain_node(3).unwrap();
             let removal = world.apply(&Command::RemoveNode(NodeId(3)));
             assert_eq!(removal, Err(Refusal::NotDrained(NodeId(3))));
-            world.supervisor = Supervisor::default();
+            world.placement_supervisor = Supervisor::default();
         }
         world.converge();
-        let mut groups = world.map().all_groups();
+        let mut groups = world.shard_map().all_groups();
         assert!(groups.all(|it| it.members.len() == 3 && !it.members.contains(&NodeId(3))));
         assert!(world.fullest_node_percent() < 80, "{:?}", world.bytes_by_node());
     }
 }
 
 #[test]
-fn a_reassigned_leftover_replica_is_counted_once() {
+fn a_replica_awaiting_deletion_counts_once_if_its_node_gets_it_back() {
     for mebibytes in [&[1_400; 3][..], &[900; 5]] {
         let mut world = World::converged_with_memory(mebibytes);
         world.reduce_to_one_replica(u64::MAX / 2);
@@ -268,7 +269,7 @@ fn a_change_blocked_by_leftover_replicas_waits_or_reports_them() {
     let drain_beside_leftover = |seconds| {
         let mut world = World::converged_with_memory(&[4_096, 4_096, 4_096, 1_400]);
         world.leftover_replicas = (vec![(NodeId(4), GroupId(9), GIB / 2)], world.now_s + seconds);
-        world.drain(1)
+        world.drain_node(1)
     };
     assert_eq!(drain_beside_leftover(5), Ok(()));
     let violation = drain_beside_leftover(60).unwrap_err();
@@ -282,13 +283,13 @@ fn a_command_uses_sizes_reported_after_its_arrival() {
     world.fill_percent = 10;
     world.run(10);
     world.fill_percent = 100;
-    assert!(matches!(world.drain(1), Err(SafetyViolation::TooFull { node: NodeId(4), .. })));
-    world.supervisor = Supervisor::default();
+    assert!(matches!(world.drain_node(1), Err(SafetyViolation::TooFull { node: NodeId(4), .. })));
+    world.placement_supervisor = Supervisor::default();
     world.unreported_groups.insert(GroupId(1));
-    assert!(world.drain(1).is_err(), "a new leader hears it from the followers");
+    assert!(world.drain_node(1).is_err(), "a new leader hears it from the followers");
     world.kill([1, 2, 3]);
-    world.supervisor = Supervisor::default();
-    assert_eq!(world.drain(1), Err(SafetyViolation::UnknownSize(GroupId(1))));
+    world.placement_supervisor = Supervisor::default();
+    assert_eq!(world.drain_node(1), Err(SafetyViolation::UnknownSize(GroupId(1))));
 }
 
 #[test]
@@ -296,21 +297,22 @@ fn a_drain_gives_nothing_to_a_node_that_is_away_or_down() {
     let mut world = World::converged_with_memory(&[4_096; 5]);
     world.set_maintenance(4, true);
     world.kill([5]);
-    assert!(matches!(world.drain(1), Err(SafetyViolation::Down { node: NodeId(5), .. })));
+    assert!(matches!(world.drain_node(1), Err(SafetyViolation::Down { node: NodeId(5), .. })));
     world.down_since.clear();
-    world.drain(1).unwrap();
+    world.drain_node(1).unwrap();
     assert_eq!(world.members(1), [2, 3, 5]);
-    assert!(matches!(world.drain(2), Err(SafetyViolation::InMaintenance { node: NodeId(4), .. })));
+    let refused = world.drain_node(2);
+    assert!(matches!(refused, Err(SafetyViolation::InMaintenance { node: NodeId(4), .. })));
 
     let mut world = World::new_converged(6, 3);
     world.set_maintenance(2, true);
-    assert!(matches!(world.drain(1), Err(SafetyViolation::ZoneLoss { .. })));
+    assert!(matches!(world.drain_node(1), Err(SafetyViolation::ZoneLoss { .. })));
     world.set_maintenance(2, false);
     world.kill([1, 2]);
     for id in [1, 2] {
-        world.drain(id).expect("the zone is gone");
+        world.drain_node(id).expect("the zone is gone");
     }
-    assert!(world.map().all_groups().all(|it| world.live_members(it).len() == 3));
+    assert!(world.shard_map().all_groups().all(|it| world.live_members(it).len() == 3));
 }
 
 #[test]
@@ -333,11 +335,11 @@ fn the_plan_announces_only_feasible_replacements() {
 }
 
 /// Creates seven nodes with all keys on the first three, and kills two spares. Returns the groups without a majority.
-fn world_with_dead_spares() -> (World, Vec<GroupId>) {
+fn world_with_dead_empty_nodes() -> (World, Vec<GroupId>) {
     let mut world = World::converged_with_memory(&[4_096; 7]);
     world.kill([4, 5]);
     world.run(10);
-    let groups = world.map().groups.iter();
+    let groups = world.shard_map().groups.iter();
     let quorumless: Vec<_> =
         groups.filter(|it| world.live_members(it).len() < 2).map(|it| it.id).collect();
     assert_ne!(quorumless, []);
@@ -345,9 +347,9 @@ fn world_with_dead_spares() -> (World, Vec<GroupId>) {
 }
 
 #[test]
-fn keys_spread_around_idle_groups_that_have_no_majority() {
+fn spreading_slots_skips_idle_groups_without_a_quorum() {
     for is_asked in [false, true] {
-        let (mut world, quorumless) = world_with_dead_spares();
+        let (mut world, quorumless) = world_with_dead_empty_nodes();
         let by_hand = Command::Move { slots: vec![Slot::default()], to: quorumless[0] };
         assert_eq!(world.submit(by_hand), Err(SafetyViolation::NoMajority(quorumless[0])));
         for _ in 0..2 {
@@ -357,7 +359,7 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
                 world.fill_percent = 210;
                 world.run(20);
             }
-            let owners = world.map().owning_groups();
+            let owners = world.shard_map().owning_groups();
             assert!(owners.len() > 1, "{owners:?}");
             assert!(!owners.iter().any(|it| quorumless.contains(it)), "{owners:?}");
         }
@@ -368,7 +370,7 @@ fn keys_spread_around_idle_groups_that_have_no_majority() {
 fn forced_slot_consolidation_accepts_unknown_group_sizes() {
     let mut world = World::new_converged(7, 0);
     world.kill(world.members(4));
-    world.supervisor = Supervisor::default();
+    world.placement_supervisor = Supervisor::default();
     world.run(10);
     let command = Command::Arrange(Layout::Pinned);
     assert!(matches!(world.submit(command.clone()), Err(SafetyViolation::UnknownSize(_))));
@@ -379,7 +381,7 @@ fn forced_slot_consolidation_accepts_unknown_group_sizes() {
 
 #[test]
 fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
-    let (mut world, quorumless) = world_with_dead_spares();
+    let (mut world, quorumless) = world_with_dead_empty_nodes();
     world.set_replace_after(1);
     world.run(20);
     let up = [1, 2, 3].map(|id| (NodeId(id), sunstar_base::Incarnation(id)));
@@ -393,9 +395,9 @@ fn lost_spare_nodes_are_replaced_after_their_groups_are_removed() {
 #[test]
 fn recovery_restores_replicas_of_idle_groups_unless_set_manually() {
     let mut world = World::with_gathered_slots(&[4_096; 3], 0);
-    let map = world.map().clone();
-    let (newest, epoch) = (map.clone(), map.epoch + 1);
-    world.master.reconcile(newest, epoch, &[], crate::LostSlots::default(), WallTime(0)).unwrap();
+    let map = world.shard_map().clone();
+    let losses = crate::LostSlots::default();
+    world.master.finish_recovery(map.clone(), map.epoch + 1, &[], losses, WallTime(0)).unwrap();
     for (group, author) in [(1, None), (2, None), (3, Some("admin"))] {
         let alone =
             Command::SetMembers { group: GroupId(group), members: vec![NodeId(1)], epoch: 1 };
@@ -419,7 +421,7 @@ fn only_evictable_bytes_count_as_free_for_a_drain_or_repair() {
                 world.kill([4]);
                 world.run(340);
             } else {
-                assert_eq!(world.drain(4).is_ok(), fits, "{kept_percent:?}");
+                assert_eq!(world.drain_node(4).is_ok(), fits, "{kept_percent:?}");
             }
             assert_eq!(world.node_bytes(NodeId(4)) == 0, fits, "{kept_percent:?}");
         }
@@ -433,11 +435,10 @@ fn a_loading_group_does_not_count_as_empty() {
     world.reports.values_mut().take(3).for_each(|state| state.partial = vec![GroupId(1)]);
     world.run(10);
     let request = plain_request(Command::Drain(NodeId(1)), Time(0));
-    let (master, converged_groups) = (&world.master, &BTreeSet::new());
-    let view = MasterView { master, version: world.version, leader: NodeId(1), converged_groups };
+    let view = master_view(&world.master, world.cluster_version);
     let now = world.now();
-    let verdict = world.supervisor.admit_request(now, view, &BTreeSet::new(), &request);
-    assert_eq!(verdict, AdmissionVerdict::Deferred);
+    let verdict = world.placement_supervisor.admit_request(now, view, &BTreeSet::new(), &request);
+    assert_eq!(verdict, OperatorRequestVerdict::Deferred);
     world.reports.values_mut().for_each(|state| state.partial.clear());
     assert!(matches!(world.request(&request), Err(SafetyViolation::TooFull { .. })));
 }
@@ -448,7 +449,7 @@ fn apply_random_event(
     random: &mut fastrand::Rng,
     zones: u64,
 ) -> Result<(), SafetyViolation> {
-    let map = world.map().clone();
+    let map = world.shard_map().clone();
     let (id, group) =
         (random.choice(&map.nodes).unwrap().id, random.choice(&map.groups).unwrap().id);
     match random.u8(..16) {
@@ -471,7 +472,7 @@ fn apply_random_event(
         })?,
         12 if world.down_since.is_empty() && map.meta.members.len() > 2 => world.kill([id.0]),
         12 => world.down_since.clear(),
-        13 => world.supervisor = Supervisor::default(),
+        13 => world.placement_supervisor = Supervisor::default(),
         14 => {
             world.unreported_groups =
                 map.groups.iter().map(|it| it.id).filter(|_| random.u8(..3) == 0).collect();
@@ -515,7 +516,7 @@ fn random_changes_stay_safe_and_converge() {
         world.down_since.clear();
         world.converge();
         let is_explained = world.waits().contains("is drained, but");
-        assert!(!world.map().has_drained_members() || is_explained, "{}", world.waits());
+        assert!(!world.shard_map().has_drained_members() || is_explained, "{}", world.waits());
     }
     assert!(admitted > 300 && refused.len() >= 4, "{admitted} admitted; refused: {refused:?}");
 }

@@ -6,7 +6,7 @@ use crate::WaitFor;
 #[test]
 fn the_dedup_window_matches_a_reference_set() {
     let mut random = fastrand::Rng::with_seed(3);
-    let mut window = DedupWindow { newest_id: 1_000, seen_bits: 1 };
+    let mut window = RequestIdDedupWindow { newest_id: 1_000, seen_bits: 1 };
     let mut seen = BTreeSet::from([1_000_u64]);
     for _ in 0..20_000 {
         let newest = window.newest_id;
@@ -20,7 +20,7 @@ fn the_dedup_window_matches_a_reference_set() {
 
 #[test]
 fn a_large_id_jump_clears_the_window() {
-    let mut window = DedupWindow { newest_id: 1, seen_bits: 1 };
+    let mut window = RequestIdDedupWindow { newest_id: 1, seen_bits: 1 };
     assert!(window.record_if_new(1 << 40) && window.record_if_new((1 << 40) - 127));
     assert!(!window.record_if_new((1 << 40) - 128), "too old to tell");
     assert!(!window.record_if_new(1));
@@ -57,7 +57,7 @@ fn a_response_matches_one_request_to_its_leader() {
     let first = forwarding.add_pending(NodeId(2), waiter(1), Time(5));
     let second = forwarding.add_pending(NodeId(3), waiter(2), Time(6));
     assert_eq!(forwarding.deadline(), Time(5));
-    assert_eq!(forwarding.take_waiter(NodeId(2), first).map(|w| w.context), Some(1));
+    assert_eq!(forwarding.take_waiter(NodeId(2), first).map(|w| w.caller_context), Some(1));
     assert!(forwarding.take_waiter(NodeId(2), first).is_none(), "twice");
     let mut output = Output::default();
     forwarding.abandon_requests_to(NodeId(2), &mut output);

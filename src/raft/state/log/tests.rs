@@ -37,9 +37,8 @@ fn last_possible_match_agrees_with_a_linear_search() {
     let log = log_with_terms(10, &[1, 1, 3, 3, 5]);
     for index in 8..20 {
         for term in 0..7 {
-            let searched = (10..=index.min(15))
-                .rev()
-                .find(|&at| log.term_at(Index(at)).is_some_and(|found| found <= Term(term)));
+            let may_match = |at| log.term_at(Index(at)).is_some_and(|found| found <= Term(term));
+            let searched = (10..=index.min(15)).rev().find(|&at| may_match(at));
             let expected = if index <= 10 { index } else { searched.unwrap_or(10) };
             let found = log.last_possible_match(Index(index), Term(term));
             assert_eq!(found, Index(expected), "index {index}, term {term}");
@@ -108,7 +107,7 @@ fn applying_an_entry_that_was_not_emitted_panics() {
 }
 
 /// Commits and applies the log up to `index`.
-fn apply_to(log: &mut Log, index: u64) {
+fn commit_and_apply_up_to(log: &mut Log, index: u64) {
     log.commit_to(Index(index));
     log.emit_committed(usize::MAX, &mut Output::default());
     log.advance_applied(Index(index));
@@ -117,7 +116,7 @@ fn apply_to(log: &mut Log, index: u64) {
 #[test]
 fn compaction_keeps_the_requested_entries() {
     let mut log = log_with_terms(0, &[1, 1, 2, 2]);
-    apply_to(&mut log, 3);
+    commit_and_apply_up_to(&mut log, 3);
     log.compact(snapshot_at(3, 2), Index(2));
     assert_eq!((log.base_index(), log.term_at(Index(1))), (Index(1), Some(Term(1))));
     // Compacting again at an earlier index restores no entries.
@@ -144,7 +143,7 @@ fn restore_keeps_later_entries_only_if_the_log_matches() {
 #[should_panic(expected = "cannot remove 2: committed up to 2")]
 fn truncating_a_committed_entry_panics() {
     let mut log = log_with_terms(0, &[1, 1, 1]);
-    apply_to(&mut log, 2);
+    commit_and_apply_up_to(&mut log, 2);
     log.truncate_from(Index(2));
 }
 
@@ -152,7 +151,7 @@ fn truncating_a_committed_entry_panics() {
 #[should_panic(expected = "snapshot at 3, applied 2")]
 fn a_snapshot_covers_only_what_is_applied() {
     let mut log = log_with_terms(0, &[1, 1, 1]);
-    apply_to(&mut log, 2);
+    commit_and_apply_up_to(&mut log, 2);
     log.commit_to(Index(3));
     log.compact(snapshot_at(3, 1), Index(3));
 }

@@ -25,7 +25,7 @@ fn only_one_probe_is_in_flight() {
     assert!(progress.may_send(&config_with_window(1, 1)));
     progress.append_sent(Time(0), Index(5), 10);
     assert!(!progress.may_send(&config_with_window(1, 1)));
-    // A probing append counts as lost only if a heartbeat response arrives a full heartbeat interval after it.
+    // The leader resends a probe only if a heartbeat response arrives at least one heartbeat interval after the probe.
     progress.heartbeat_answered(Time(99), HEARTBEAT);
     assert!(!progress.may_send(&config_with_window(1, 1)));
     progress.heartbeat_answered(Time(100), HEARTBEAT);

@@ -4,8 +4,8 @@ use super::*;
 
 const NOT_LEADER: Refusal = Refusal::NotLeader { leader: Some(NodeId(2)) };
 
-/// Builds one waiter for each `(term, index)` pair, with the index as its context.
-fn waiters_at(wait_for: WaitFor, positions: &[(u64, u64)]) -> Waiters {
+/// Builds a pending proposal at each `(term, index)`. The index also serves as the proposal's ID.
+fn waiters_at_log_positions(wait_for: WaitFor, positions: &[(u64, u64)]) -> Waiters {
     let mut waiters = Waiters::default();
     for &(term, index) in positions {
         let waiter = Waiter::new(index, wait_for);
@@ -33,7 +33,8 @@ fn done_outcome(term: u64, index: u64) -> (u64, Outcome) {
 
 #[test]
 fn committed_proposals_are_done_and_overwritten_ones_rejected() {
-    let mut waiters = waiters_at(WaitFor::Committed, &[(1, 2), (1, 3), (1, 4), (2, 5)]);
+    let mut waiters =
+        waiters_at_log_positions(WaitFor::Committed, &[(1, 2), (1, 3), (1, 4), (2, 5)]);
     let rejected = |index| (index, Outcome::Rejected(NOT_LEADER));
     assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1]), [done_outcome(1, 2), done_outcome(1, 3)]);
     assert_eq!(resolve(&mut waiters, &[0, 1, 1, 1, 2]), [rejected(4)]);
@@ -43,7 +44,7 @@ fn committed_proposals_are_done_and_overwritten_ones_rejected() {
 
 #[test]
 fn a_commit_in_a_later_term_rejects_older_proposals() {
-    let mut waiters = waiters_at(WaitFor::Committed, &[(1, 7), (3, 8), (1, 9)]);
+    let mut waiters = waiters_at_log_positions(WaitFor::Committed, &[(1, 7), (3, 8), (1, 9)]);
     let outcomes = resolve(&mut waiters, &[0, 1, 2]);
     assert_eq!(outcomes, [(7, Outcome::Rejected(NOT_LEADER)), (9, Outcome::Rejected(NOT_LEADER))]);
     assert_eq!(resolve(&mut waiters, &[0, 1, 2, 3]), []);
@@ -52,7 +53,7 @@ fn a_commit_in_a_later_term_rejects_older_proposals() {
 
 #[test]
 fn a_late_waiter_from_an_old_term_is_rejected() {
-    let mut waiters = waiters_at(WaitFor::Committed, &[(4, 9)]);
+    let mut waiters = waiters_at_log_positions(WaitFor::Committed, &[(4, 9)]);
     assert_eq!(resolve(&mut waiters, &[0, 4]), []);
     let waiter = Waiter::new(7, WaitFor::Committed);
     waiters.push(AppendedProposal { term: Term(3), index: Index(7), waiter }, Time(9));
@@ -61,13 +62,13 @@ fn a_late_waiter_from_an_old_term_is_rejected() {
 
 #[test]
 fn a_compacted_entry_has_an_unknown_outcome() {
-    let mut waiters = waiters_at(WaitFor::Committed, &[(1, 1), (1, 2)]);
+    let mut waiters = waiters_at_log_positions(WaitFor::Committed, &[(1, 1), (1, 2)]);
     assert_eq!(resolve(&mut waiters, &[0, 0, 1]), [(1, Outcome::Unknown), done_outcome(1, 2)]);
 }
 
 #[test]
 fn committed_waiters_survive_a_timeout_until_applied() {
-    let mut waiters = waiters_at(WaitFor::Applied, &[(1, 1), (1, 2), (1, 3)]);
+    let mut waiters = waiters_at_log_positions(WaitFor::Applied, &[(1, 1), (1, 2), (1, 3)]);
     assert_eq!(resolve(&mut waiters, &[0, 1, 1]), []);
     let mut output = Output::default();
     waiters.resolve_as_unknown(&mut output);
@@ -80,7 +81,7 @@ fn committed_waiters_survive_a_timeout_until_applied() {
 
 #[test]
 fn the_first_waiter_sets_the_deadline_and_leaders_extend_it() {
-    let mut waiters = waiters_at(WaitFor::Committed, &[]);
+    let mut waiters = waiters_at_log_positions(WaitFor::Committed, &[]);
     assert_eq!(waiters.deadline(), Time(u64::MAX));
     let waiter = Waiter::new(1, WaitFor::Committed);
     waiters.push(AppendedProposal { term: Term(1), index: Index(1), waiter }, Time(9));

@@ -26,8 +26,8 @@ pub(super) struct LogContents {
     live_entry_bytes: u64,
     /// The size of the largest entry so far, which may have to be rewritten to free its segment.
     entry_bytes_max: u64,
-    /// Logs whose trim waits until the records before it are durable. Otherwise a crash could keep the trim and lose
-    /// those records, and entries that they replace would seem to follow the snapshot.
+    /// The logs whose compaction is delayed until earlier writes are durable. Otherwise a crash could keep the
+    /// compaction but lose those writes, and entries that they overwrote would reappear after the snapshot.
     pending_trims: Vec<GroupId>,
     pending_rewrites: VecDeque<PendingRewrite>,
 }
@@ -39,9 +39,9 @@ struct CachedLog {
     trim_index: Index,
 }
 
-/// A log whose entries from `next_index` to `last_index` must still be rewritten to free old segments.
+/// A Raft log's entries `next_index..=last_index`, which must still be copied forward to free their old segments.
 struct PendingRewrite {
-    log: GroupId,
+    log_id: GroupId,
     next_index: Index,
     last_index: Index,
 }
@@ -68,8 +68,8 @@ impl LogContents {
         self.logs.get(&log).map(|held| held.stored_log.clone())
     }
 
-    /// Whether an empty segment fits the state that it repeats for each log (including those that `records` create),
-    /// plus the largest possible batch.
+    /// Whether a new segment has space for the largest possible write, after the state of every Raft log with which
+    /// each segment starts. Logs that `records` would create count too.
     pub(super) fn fits_in_segment(
         &self,
         records: &[(GroupId, Record)],
@@ -84,8 +84,8 @@ impl LogContents {
                 _ => {}
             }
         }
-        // Six extra blocks: the segment header, the reserved last block, and up to two each for the first and largest
-        // batch.
+        // A segment needs six blocks of overhead: one for its header, one reserved at its end, and up to two each for
+        // its first batch and its largest batch.
         logs * 3 * RECORD_OVERHEAD + batch_bytes + 6 * BLOCK as u64 <= segment_bytes
     }
 
@@ -93,7 +93,7 @@ impl LogContents {
     ///
     /// # Panics
     /// If an entry or a reset precedes the trim point, because the segments would not retain the entries after it.
-    pub(super) fn stage(&mut self, wal: &mut Log, log: GroupId, record: Record) {
+    pub(super) fn apply_and_stage_record(&mut self, wal: &mut Log, log: GroupId, record: Record) {
         if record == Record::Remove {
             if let Some(held) = self.logs.remove(&log) {
                 self.live_entry_bytes -=
@@ -157,7 +157,8 @@ impl LogContents {
     /// Stages the pending entry rewrites, which free old segments, up to `budget` bytes.
     pub(super) fn stage_rewrites(&mut self, wal: &mut Log, budget: &mut u64) {
         while let Some(copying) = self.pending_rewrites.front_mut() {
-            let entries = self.logs.get(&copying.log).map_or(&[][..], |it| &it.stored_log.entries);
+            let entries =
+                self.logs.get(&copying.log_id).map_or(&[][..], |it| &it.stored_log.entries);
             let rest =
                 &entries[entries.partition_point(|entry| entry.index < copying.next_index)..];
             for entry in rest.iter().take_while(|entry| entry.index <= copying.last_index) {
@@ -166,7 +167,7 @@ impl LogContents {
                     return;
                 }
                 *budget = budget.saturating_sub(entry_bytes(entry));
-                wal.stage_entry_copy(copying.log, encode_entry(entry));
+                wal.stage_entry_copy(copying.log_id, encode_entry(entry));
             }
             self.pending_rewrites.pop_front();
         }
@@ -183,10 +184,10 @@ impl LogContents {
         }
         let allowed = 2 * self.live_entry_bytes + REWRITE_SLACK_SEGMENTS * wal.segment_bytes();
         if self.pending_rewrites.is_empty() && wal.live_bytes() > allowed {
-            self.plan_rewrites(wal);
+            self.plan_oldest_segment_rewrites(wal);
         }
-        // A segment becomes free only once a batch records its release, so force a batch with a no-op record if none is
-        // due.
+        // A segment can be reused only after a later log write records that it is no longer needed. If no write is due,
+        // force one by storing the unchanged hard state again.
         if let Some((log, hard_state)) = trimmed
             && wal.live_segments() < segments
             && !wal.needs_closing_batch()
@@ -195,20 +196,21 @@ impl LogContents {
         }
     }
 
-    fn plan_rewrites(&mut self, wal: &mut Log) {
+    fn plan_oldest_segment_rewrites(&mut self, wal: &mut Log) {
         let mut holders = Vec::new();
         wal.groups_pinning_oldest(&mut holders);
         for holder in holders {
-            let log = holder.group;
-            let entries = self.logs.get(&log).map_or(&[][..], |held| &held.stored_log.entries);
+            let log_id = holder.group;
+            let entries = self.logs.get(&log_id).map_or(&[][..], |held| &held.stored_log.entries);
             match entries.first().zip(entries.last()) {
                 Some((first, last)) if first.index <= holder.last => {
                     let copy =
-                        PendingRewrite { log, next_index: first.index, last_index: last.index };
+                        PendingRewrite { log_id, next_index: first.index, last_index: last.index };
                     self.pending_rewrites.push_back(copy);
                 }
-                // Only rewritten entries that were trimmed before a restart keep the segment in use, so trim them again.
-                _ => wal.trim(log, holder.last),
+                // The log no longer needs its entries in this segment. They are copies that were trimmed before a
+                // restart and then recovered, so trim them again to free the segment.
+                _ => wal.trim(log_id, holder.last),
             }
         }
     }
@@ -238,8 +240,8 @@ fn encode_data_loss(loss: Doubt) -> LossRecord {
         Doubt::Votes => LossRecord::LOST_VOTES,
         Doubt::Blank => LossRecord::LOST_ALL,
     };
-    // Use the maximum index, because recovery drops all entries after `resume_after`.
-    LossRecord { kind, resume_after: Index(u64::MAX) }
+    // Recovery drops all entries after `resume_after_index`, so use the maximum index to keep them all.
+    LossRecord { kind, resume_after_index: Index(u64::MAX) }
 }
 
 fn to_stored_log(reset: SnapshotPosition, group: RecoveredGroup) -> Option<StoredLog> {

@@ -13,7 +13,7 @@ use sunstar_wal::{EndMark, SegmentId};
 
 use crate::parts::StorageError;
 
-pub(super) const MARKER_FILE: &str = "raft-host";
+pub(super) const MARKER_FILE_NAME: &str = "raft-host";
 const TEMP_SUFFIX: &str = ".tmp";
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 
@@ -26,7 +26,7 @@ pub(super) struct Directory {
 /// The files in a storage directory, ignoring `lost+found`.
 #[derive(Default)]
 pub(super) struct DirectoryListing {
-    pub has_marker: bool,
+    pub has_marker_file: bool,
     pub has_snapshots: bool,
     pub has_end_mark: bool,
     /// The segment files, sorted by id.
@@ -74,7 +74,7 @@ impl Directory {
     }
 
     pub(super) fn marker_path(&self) -> PathBuf {
-        self.path.join(MARKER_FILE)
+        self.path.join(MARKER_FILE_NAME)
     }
 
     pub(super) fn end_mark_path(&self) -> PathBuf {
@@ -99,17 +99,16 @@ impl Directory {
         for entry in fs::read_dir(&self.path).map_err(io_error("list", &self.path))? {
             let entry = entry.map_err(io_error("list", &self.path))?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            let is_ours = |name| {
-                name == MARKER_FILE || is_snapshot(name) || parse_segment_name(name).is_some()
-            };
+            let is_data = |name| is_snapshot(name) || parse_segment_name(name).is_some();
+            let is_ours = |name| name == MARKER_FILE_NAME || is_data(name);
             if name.strip_suffix(TEMP_SUFFIX).is_some_and(is_ours) {
                 listing.temp_files.push(entry.path());
             } else if let Some(segment) = parse_segment_name(&name) {
                 listing.segments.push(segment);
             } else if is_snapshot(&name) {
                 listing.has_snapshots = true;
-            } else if name == MARKER_FILE {
-                listing.has_marker = true;
+            } else if name == MARKER_FILE_NAME {
+                listing.has_marker_file = true;
             } else if name == EndMark::FILE_NAME {
                 listing.has_end_mark = true;
             } else if name != "lost+found" {
@@ -122,7 +121,7 @@ impl Directory {
     }
 
     /// Prepares an empty directory for its first file, as far as the file system and permissions allow.
-    pub(super) fn prepare_empty(&self) {
+    pub(super) fn prepare_for_first_file(&self) {
         // Disable copy-on-write. Otherwise btrfs would need free space for every overwrite of the log.
         if let Ok(flags) = ioctl_getflags(&self.lock_handle) {
             _ = ioctl_setflags(&self.lock_handle, flags | IFlags::NOCOW);

@@ -17,13 +17,13 @@ use crate::parts::StorageError;
 pub(super) struct EndMarkWriter {
     batch_sender: mpsc::Sender<BatchNumber>,
     /// Dropping this sender interrupts the thread's sleep. Sleeping on `batch_sender` would wake it for every write.
-    stop_guard: mpsc::Sender<()>,
+    stop_signal_sender: mpsc::Sender<()>,
     result_receiver: oneshot::Receiver<Result<(), StorageError>>,
 }
 
 /// The open file that records the log's last durable batch. All methods block.
 pub(super) struct EndMarkFile {
-    mark: EndMark,
+    end_mark: EndMark,
     file: File,
 }
 
@@ -32,16 +32,17 @@ impl EndMarkWriter {
         file: EndMarkFile,
         directory: &Arc<Directory>,
     ) -> Result<Self, StorageError> {
-        let ((batch_sender, queue), (stop_guard, rest)) = (mpsc::channel(), mpsc::channel());
+        let ((batch_sender, queue), (stop_signal_sender, rest)) =
+            (mpsc::channel(), mpsc::channel());
         let directory = Arc::downgrade(directory);
         let worker = WorkerThread::start("raft-log-end", ())?;
         let result_receiver =
             worker.queue_job(move |()| file.write_loop(&directory, &queue, &rest));
-        Ok(Self { batch_sender, stop_guard, result_receiver })
+        Ok(Self { batch_sender, stop_signal_sender, result_receiver })
     }
 
     /// Asks the thread to record `end` as the log's last durable batch. Fails if an earlier write of it failed.
-    pub(super) fn advance(&mut self, end: BatchNumber) -> Result<(), StorageError> {
+    pub(super) fn advance_end_mark(&mut self, end: BatchNumber) -> Result<(), StorageError> {
         match self.batch_sender.send(end) {
             Ok(()) => Ok(()),
             Err(_) => self.result_receiver.try_recv().ok().flatten().unwrap_or(Ok(())),
@@ -50,8 +51,8 @@ impl EndMarkWriter {
 
     /// Waits until the number of the log's last durable batch is stored in the end mark file, and the file is closed.
     pub(super) async fn close(self) -> Result<(), StorageError> {
-        drop((self.batch_sender, self.stop_guard));
-        // A closed channel means that `advance` has already returned the thread's result.
+        drop((self.batch_sender, self.stop_signal_sender));
+        // A closed channel means that `advance_end_mark` has already returned the thread's result.
         self.result_receiver.await.unwrap_or(Ok(()))
     }
 }
@@ -62,7 +63,7 @@ impl EndMarkFile {
     pub(super) fn open(directory: &Directory, mark: EndMark) -> Result<Option<Self>, StorageError> {
         let path = directory.end_mark_path();
         match File::options().write(true).create(true).truncate(false).open(&path) {
-            Ok(file) => Ok(Some(Self { mark, file })),
+            Ok(file) => Ok(Some(Self { end_mark: mark, file })),
             Err(error) if is_disk_full(&error) => {
                 tracing::warn!(path = %path.display(), %error, "the log has no end mark until the next start");
                 Ok(None)
@@ -82,7 +83,7 @@ impl EndMarkFile {
             let Some(locked) = directory.upgrade() else { break };
             let end = ends.try_iter().last().unwrap_or(end);
             match self.write(end) {
-                Err(error) if is_disk_full(&error) => self.mark.write_failed(),
+                Err(error) if is_disk_full(&error) => self.end_mark.write_failed(),
                 written => written.map_err(io_error("write", &locked.end_mark_path()))?,
             }
             drop(locked);
@@ -92,16 +93,16 @@ impl EndMarkFile {
     }
 
     fn write(&mut self, end: BatchNumber) -> io::Result<()> {
-        while let Some(write) = self.mark.next_write(end) {
+        while let Some(write) = self.end_mark.next_write(end) {
             self.file.write_all_at(&write.bytes, write.offset)?;
             self.file.sync_data()?;
-            self.mark.write_completed();
+            self.end_mark.write_completed();
         }
         Ok(())
     }
 }
 
-/// Reads a directory's end mark. A missing file yields an empty mark.
+/// Reads the file that records how far the log was durable (the end mark). A missing file yields an empty mark.
 pub(super) fn read_end_mark(
     directory: &Directory,
     log: LogConfig,
@@ -113,7 +114,7 @@ pub(super) fn read_end_mark(
         read => _ = read.map_err(io_error("read", &path))?,
     }
     let mark = EndMark::read(log, &bytes);
-    if let Some(fault) = mark.fault() {
+    if let Some(fault) = mark.ignored_copy_reason() {
         tracing::warn!(path = %path.display(), "{fault}: it is ignored, and written anew");
     }
     Ok(mark)

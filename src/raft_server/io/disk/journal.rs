@@ -26,13 +26,13 @@ use crate::io::timers::{Sleep, sleep};
 use crate::parts::{Record, StorageError, StoredLog};
 
 /// The minimum budget, in bytes, that each write has for rewriting old entries. So few bytes add little latency.
-const REWRITE_BUDGET_MIN: u64 = 64 << 10;
+const ENTRY_REWRITE_BYTES_MIN: u64 = 64 << 10;
 /// How often an idle log polls the creation of the segment that it has requested.
 const SPARE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) type Reply<T> = oneshot::Sender<Result<T, StorageError>>;
 
-pub(super) enum Request {
+pub(super) enum JournalRequest {
     Read(GroupId, Reply<Option<StoredLog>>),
     Write(Vec<(GroupId, Record)>, Reply<()>),
     Close(Reply<()>),
@@ -40,7 +40,7 @@ pub(super) enum Request {
 
 enum JournalEvent {
     /// A request from the storage, or `None` if the storage was dropped.
-    Request(Option<Request>),
+    Request(Option<JournalRequest>),
     SnapshotFinished(SnapshotOutcome),
     IdleTimer,
     PollSpares,
@@ -56,10 +56,10 @@ pub(super) struct Journal {
     /// Whether the disk is full. Shared with `DiskStorage`, which reports it to the host.
     is_disk_full: Rc<Cell<bool>>,
     /// The writer of the file that records the log's last durable batch. `None` if the disk had no space for it.
-    end_mark: Option<EndMarkWriter>,
+    end_mark_writer: Option<EndMarkWriter>,
     /// The segment of the last write.
     current_segment: Option<Segment>,
-    has_staged_removal: bool,
+    has_staged_log_removal: bool,
     /// The first write error. The disk's contents are unknown after it, so every later request fails with it.
     write_status: Result<(), StorageError>,
 }
@@ -70,13 +70,14 @@ impl Journal {
         options: Options,
         is_disk_full: Rc<Cell<bool>>,
     ) -> Result<Self, StorageError> {
-        let RecoveredDir { directory, marker, end_mark, contents, log: mut wal } = found;
-        let is_new = marker.segments.is_empty();
-        let mut spares = SpareSegments::start(marker, options)?;
+        let RecoveredDir { directory, marker_file, end_mark_file, contents, log: mut wal } = found;
+        let is_new = marker_file.segments.is_empty();
+        let mut spares = SpareSegments::start(marker_file, options)?;
         if is_new {
             spares.create_first_segment(&mut wal, &directory).await?;
         }
-        let end_mark = end_mark.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
+        let end_mark_writer =
+            end_mark_file.map(|file| EndMarkWriter::start(file, &directory)).transpose()?;
         let mut journal = Self {
             directory: Arc::downgrade(&directory),
             options,
@@ -84,9 +85,9 @@ impl Journal {
             contents,
             spares,
             is_disk_full,
-            end_mark,
+            end_mark_writer,
             current_segment: None,
-            has_staged_removal: false,
+            has_staged_log_removal: false,
             write_status: Ok(()),
         };
         if !journal.wal.has_spare() {
@@ -104,7 +105,7 @@ impl Journal {
 
     pub(super) async fn serve(
         mut self,
-        mut requests: mpsc::UnboundedReceiver<Request>,
+        mut requests: mpsc::UnboundedReceiver<JournalRequest>,
         mut outcomes: mpsc::UnboundedReceiver<SnapshotOutcome>,
     ) {
         // One idle timer serves many writes: on expiry it is rearmed if a write happened meanwhile. An idle log has none.
@@ -131,10 +132,10 @@ impl Journal {
             let Some(directory) = self.directory.upgrade() else { break };
             match event {
                 JournalEvent::Request(None) => break,
-                JournalEvent::Request(Some(Request::Read(log, reply))) => {
+                JournalEvent::Request(Some(JournalRequest::Read(log, reply))) => {
                     _ = reply.send(self.write_status.clone().map(|()| self.contents.read(log)));
                 }
-                JournalEvent::Request(Some(Request::Write(records, reply))) => {
+                JournalEvent::Request(Some(JournalRequest::Write(records, reply))) => {
                     if self.write_status.is_ok() {
                         self.write_status = self.write(&directory, records, &reply).await;
                     }
@@ -142,7 +143,7 @@ impl Journal {
                     has_written = timer.is_some();
                     timer.get_or_insert_with(|| sleep(self.options.idle_delay));
                 }
-                JournalEvent::Request(Some(Request::Close(reply))) => {
+                JournalEvent::Request(Some(JournalRequest::Close(reply))) => {
                     let closed = self.close(directory).await;
                     _ = reply.send(closed);
                     return;
@@ -157,7 +158,7 @@ impl Journal {
                     {
                         self.write_status = self.reclaim_segments(&directory).await;
                     }
-                    self.spares.on_snapshot(&mut self.wal, &directory, outcome);
+                    self.spares.on_snapshot_outcome(&mut self.wal, &directory, outcome);
                 }
             }
             self.publish_disk_full(&directory);
@@ -182,13 +183,13 @@ impl Journal {
             return Err(io_error("write the log in", directory.path())(error));
         }
         for (log, record) in records {
-            self.has_staged_removal |= matches!(record, Record::Remove);
-            self.contents.stage(&mut self.wal, log, record);
+            self.has_staged_log_removal |= matches!(record, Record::Remove);
+            self.contents.apply_and_stage_record(&mut self.wal, log, record);
         }
-        // Rewriting old entries must free segments faster than new records fill them. So the byte budget and the number
-        // of rounds (one segment each) both cover twice the size of the new records.
+        // Old segments are freed by copying their live entries forward, which must outpace new writes. So allow twice
+        // the new records' size to be copied, in as many iterations (one segment each) as that takes.
         let bytes = self.wal.staged_bytes() as u64;
-        let mut budget = (2 * bytes).max(REWRITE_BUDGET_MIN.min(segment_bytes / 8));
+        let mut budget = (2 * bytes).max(ENTRY_REWRITE_BYTES_MIN.min(segment_bytes / 8));
         for _ in 0..=2 * bytes / segment_bytes {
             if !self.spares.disk_reserve.is_low(&self.wal) {
                 self.contents.stage_rewrites(&mut self.wal, &mut budget);
@@ -221,7 +222,8 @@ impl Journal {
 
     /// Asks the background thread to record the log's last durable batch in the end mark file, without waiting.
     fn advance_end_mark(&mut self) -> Result<(), StorageError> {
-        self.end_mark.as_mut().map_or(Ok(()), |mark| mark.advance(self.wal.durable_data_batch()))
+        let Some(writer) = &mut self.end_mark_writer else { return Ok(()) };
+        writer.advance_end_mark(self.wal.last_durable_data_batch())
     }
 
     /// Writes all staged records durably, batch by batch. On a full disk, waits for space until `reply` is cancelled.
@@ -235,7 +237,7 @@ impl Journal {
             self.publish_disk_full(directory);
             let mut writes = Vec::new();
             self.wal.seal_batch(&mut writes);
-            if self.has_staged_removal {
+            if self.has_staged_log_removal {
                 self.wal.forget_retired_groups();
             }
             if writes.is_empty() {
@@ -251,7 +253,7 @@ impl Journal {
             }
             self.perform_writes(directory, writes).await?;
         }
-        self.has_staged_removal = false;
+        self.has_staged_log_removal = false;
         Ok(())
     }
 
@@ -313,7 +315,7 @@ impl Journal {
             head.close().await;
         }
         self.spares.close(&directory, end).await;
-        match self.end_mark {
+        match self.end_mark_writer {
             Some(mark) => self.write_status.and(mark.close().await),
             None => self.write_status,
         }

@@ -28,10 +28,10 @@ pub(super) struct MarkerFile {
     /// A random id, stored in every segment and snapshot to distinguish them from another directory's.
     incarnation: Incarnation,
     /// The random seed for the log's segment salts.
-    seed: u64,
+    segment_salt_seed: u64,
     segment_bytes: u64,
     pub segments: BTreeSet<SegmentId>,
-    /// The log's last batch when it was last closed, and that batch's segment. The log never ends before it.
+    /// The last batch written before the log was last closed, and its segment. The log must reach at least that far.
     pub log_end_at_close: (BatchNumber, SegmentId),
 }
 
@@ -40,19 +40,20 @@ impl MarkerFile {
         Ok(Self {
             node,
             incarnation: Incarnation(random_u64()?),
-            seed: random_u64()?,
+            segment_salt_seed: random_u64()?,
             segment_bytes,
             segments: BTreeSet::new(),
             log_end_at_close: Default::default(),
         })
     }
 
-    pub(super) fn identity(&self) -> LogOwner {
+    pub(super) fn log_owner(&self) -> LogOwner {
         LogOwner { node: self.node, incarnation: self.incarnation, ..LogOwner::default() }
     }
 
     pub(super) fn log_config(&self) -> LogConfig {
-        LogConfig { owner: self.identity(), segment_bytes: self.segment_bytes, seed: self.seed }
+        let owner = self.log_owner();
+        LogConfig { owner, segment_bytes: self.segment_bytes, seed: self.segment_salt_seed }
     }
 
     pub(super) fn load(directory: &Directory) -> Result<Self, StorageError> {
@@ -63,7 +64,7 @@ impl MarkerFile {
         let text =
             verify_checksum(&bytes).ok_or_else(|| damaged_error(&path, "its checksum is wrong"))?;
         let mut lines = text.lines();
-        match next_number::<u32>(&mut lines, "sunstar-raft-host") {
+        match parse_next_number_field::<u32>(&mut lines, "sunstar-raft-host") {
             Some(version) if version != VERSION => Err(unusable_error(
                 directory.path(),
                 format!(
@@ -88,7 +89,7 @@ impl MarkerFile {
             format!("sunstar-raft-host {VERSION}"),
             format!("node {}", self.node.0),
             format!("incarnation {}", self.incarnation.0),
-            format!("seed {}", self.seed),
+            format!("seed {}", self.segment_salt_seed),
             format!("segment-bytes {}", self.segment_bytes),
             format!("segments {}", segments.join(" ")),
             format!("closed-at-batch {}", batch.0),
@@ -104,14 +105,14 @@ impl MarkerFile {
         let segment = |word: &str| word.parse().ok().map(SegmentId);
         let parse_segments = |text: &str| text.split_whitespace().map(segment).collect();
         Some(Self {
-            node: NodeId(next_number(lines, "node")?),
-            incarnation: Incarnation(next_number(lines, "incarnation")?),
-            seed: next_number(lines, "seed")?,
-            segment_bytes: next_number(lines, "segment-bytes").filter(is_valid)?,
+            node: NodeId(parse_next_number_field(lines, "node")?),
+            incarnation: Incarnation(parse_next_number_field(lines, "incarnation")?),
+            segment_salt_seed: parse_next_number_field(lines, "seed")?,
+            segment_bytes: parse_next_number_field(lines, "segment-bytes").filter(is_valid)?,
             segments: next_field(lines, "segments").and_then(parse_segments)?,
             log_end_at_close: (
-                BatchNumber(next_number(lines, "closed-at-batch")?),
-                SegmentId(next_number(lines, "closed-in-segment")?),
+                BatchNumber(parse_next_number_field(lines, "closed-at-batch")?),
+                SegmentId(parse_next_number_field(lines, "closed-in-segment")?),
             ),
         })
     }
@@ -132,7 +133,7 @@ fn next_field<'a>(lines: &mut Lines<'a>, name: &str) -> Option<&'a str> {
     lines.next()?.strip_prefix(name)?.strip_prefix(' ')
 }
 
-fn next_number<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
+fn parse_next_number_field<T: FromStr>(lines: &mut Lines<'_>, name: &str) -> Option<T> {
     next_field(lines, name)?.parse().ok()
 }
 

@@ -42,11 +42,11 @@ use futures_channel::{mpsc, oneshot};
 use sunstar_base::{GroupId, NodeId};
 
 use self::directory::Directory;
-use self::journal::{Journal, Reply, Request};
+use self::journal::{Journal, JournalRequest, Reply};
 use self::options::Options;
 use self::snapshot::SnapshotFiles;
 pub use self::snapshot::{DiskSnapshotReader, DiskSnapshotWriter};
-use super::runtime::{spawn, watch_executor};
+use super::runtime::{executor_stall_watchdog, spawn};
 use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 
 /// Keeps a host's logs and snapshots in one directory.
@@ -62,7 +62,7 @@ use crate::parts::{Entry, Record, Spill, Storage, StorageError, StoredLog};
 pub struct DiskStorage {
     /// The locked data directory. The log writer and the worker threads hold a reference only during an operation.
     directory: Arc<Directory>,
-    journal: mpsc::UnboundedSender<Request>,
+    journal: mpsc::UnboundedSender<JournalRequest>,
     snapshots: SnapshotFiles,
     /// Whether the disk is full. Updated by the journal task.
     is_disk_full: Rc<Cell<bool>>,
@@ -83,25 +83,22 @@ impl DiskStorage {
     }
 
     async fn open_with(path: &Path, node: NodeId, options: Options) -> Result<Self, StorageError> {
-        let _watchdog = watch_executor();
+        let _watchdog = executor_stall_watchdog();
         let files = worker::WorkerThread::start("raft-snapshots", ())?;
         let found = recovery::recover(&files, path, node, options).await?;
         let directory = Arc::clone(&found.directory);
         let ((journal, requests), (reporter, outcomes)) = (mpsc::unbounded(), mpsc::unbounded());
-        let snapshots = SnapshotFiles::new(&directory, files, found.marker.identity(), reporter);
+        let snapshots =
+            SnapshotFiles::new(&directory, files, found.marker_file.log_owner(), reporter);
         let is_disk_full = Rc::default();
-        spawn(
-            Journal::open(found, options, Rc::clone(&is_disk_full))
-                .await?
-                .serve(requests, outcomes),
-        )
-        .detach();
+        let writer = Journal::open(found, options, Rc::clone(&is_disk_full)).await?;
+        spawn(writer.serve(requests, outcomes)).detach();
         Ok(Self { directory, journal, snapshots, is_disk_full })
     }
 
     async fn call_journal<T>(
         &self,
-        request: impl FnOnce(Reply<T>) -> Request,
+        request: impl FnOnce(Reply<T>) -> JournalRequest,
     ) -> Result<T, StorageError> {
         let (reply, answer) = oneshot::channel();
         // A failed send drops the reply sender, which is reported as an error below.
@@ -115,11 +112,11 @@ impl Storage for DiskStorage {
     type Reader = DiskSnapshotReader;
 
     async fn read_log(&self, log: GroupId) -> Result<Option<StoredLog>, StorageError> {
-        self.call_journal(|reply| Request::Read(log, reply)).await
+        self.call_journal(|reply| JournalRequest::Read(log, reply)).await
     }
 
     async fn write(&self, records: Vec<(GroupId, Record)>) -> Result<(), StorageError> {
-        self.call_journal(|reply| Request::Write(records, reply)).await
+        self.call_journal(|reply| JournalRequest::Write(records, reply)).await
     }
 
     fn is_full(&self) -> bool {
@@ -139,13 +136,13 @@ impl Storage for DiskStorage {
     }
 
     async fn spill(&self, entries: Vec<Entry>) -> Result<Option<Box<dyn Spill>>, StorageError> {
-        let mut file = self.snapshots.create_spill().await?;
+        let mut file = self.snapshots.create_spill_file().await?;
         file.write_entries(entries).await?;
         Ok(Some(Box::new(file)))
     }
 
     async fn close(self) -> Result<(), StorageError> {
-        let closed = self.call_journal(Request::Close).await;
+        let closed = self.call_journal(JournalRequest::Close).await;
         self.snapshots.wait_idle().await;
         closed
     }

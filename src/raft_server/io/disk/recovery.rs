@@ -22,8 +22,8 @@ use crate::parts::StorageError;
 /// A verified and locked directory, with its recovered log.
 pub(super) struct RecoveredDir {
     pub directory: Arc<Directory>,
-    pub marker: MarkerFile,
-    pub end_mark: Option<EndMarkFile>,
+    pub marker_file: MarkerFile,
+    pub end_mark_file: Option<EndMarkFile>,
     pub contents: LogContents,
     pub log: sunstar_wal::Log,
 }
@@ -46,12 +46,12 @@ pub(super) async fn recover(
     let contents =
         LogContents::recover(groups).map_err(|it| unusable_error(directory.path(), it))?;
     let held = Arc::clone(&directory);
-    let end_mark = worker.run(move |()| EndMarkFile::open(&held, mark)).await?;
+    let end_mark_file = worker.run(move |()| EndMarkFile::open(&held, mark)).await?;
     let held = Arc::clone(&directory);
     let marker = worker.run(move |()| clean_up_after_crash(&held, listing, marker)).await?;
     let mut log = sunstar_wal::Log::resume(marker.log_config(), log_state);
     log.forget_retired_groups();
-    Ok(RecoveredDir { directory, marker, end_mark, contents, log })
+    Ok(RecoveredDir { directory, marker_file: marker, end_mark_file, contents, log })
 }
 
 /// Locks the directory, and reads its marker file or creates one.
@@ -62,10 +62,10 @@ fn claim_directory(
 ) -> Result<(Directory, DirectoryListing, MarkerFile), StorageError> {
     let directory = Directory::lock(path, options.lock_timeout)?;
     let listing = directory.list_files()?;
-    if !listing.has_marker {
+    if !listing.has_marker_file {
         check_empty(&directory, &listing)?;
         let marker = MarkerFile::new(node, options.segment_bytes)?;
-        directory.prepare_empty();
+        directory.prepare_for_first_file();
         marker.store(&directory)?;
         return Ok((directory, listing, marker));
     }
@@ -113,13 +113,12 @@ async fn read_log(
     };
     let mut recovery = Recovery::new(config);
     let mut ordered = Vec::new();
-    // Track a segment that has a batch but no header, because it is the likeliest location of any missing data.
+    // Remember a segment file with data but no valid header: if data turns out to be missing, it is the likely cause.
     let mut headless = None;
     for &segment in segments {
         let head = read(segment, 2 * BLOCK as u64).await?;
-        let order = recovery
-            .inspect_header(segment, &head)
-            .map_err(|it| map_error(directory, &it, None))?;
+        let inspected = recovery.inspect_header(segment, &head);
+        let order = inspected.map_err(|it| map_error(directory, &it, None))?;
         if order.is_none() && head.iter().any(|&byte| byte != 0) {
             headless = Some(segment);
         }

@@ -28,7 +28,7 @@ enum SegmentFile {
     Direct(DmaFile),
     Buffered(BufferedFile),
     /// The file and the worker thread that writes it on the `epoll` backend. The thread holds the file only per write.
-    Blocking(Arc<File>, WorkerThread<()>),
+    OnWorkerThread(Arc<File>, WorkerThread<()>),
 }
 
 impl Segment {
@@ -41,7 +41,7 @@ impl Segment {
         let opened = if is_on_epoll() {
             let (worker, path) = (WorkerThread::start("raft-log", ())?, path.clone());
             let opened = worker.run(move |()| open_blocking(&path, wants_direct)).await;
-            opened.map(|file| SegmentFile::Blocking(file.into(), worker))
+            opened.map(|file| SegmentFile::OnWorkerThread(file.into(), worker))
         } else {
             open_segment_file(&path, wants_direct).await
         };
@@ -57,7 +57,7 @@ impl Segment {
         match &self.file {
             SegmentFile::Direct(file) => has_flag(file.as_fd()),
             SegmentFile::Buffered(_) => false,
-            SegmentFile::Blocking(file, _) => has_flag(file.as_fd()),
+            SegmentFile::OnWorkerThread(file, _) => has_flag(file.as_fd()),
         }
     }
 
@@ -77,7 +77,7 @@ impl Segment {
             SegmentFile::Buffered(file) => {
                 file.write_at(bytes, offset).await.map_err(io::Error::from)
             }
-            SegmentFile::Blocking(file, worker) => {
+            SegmentFile::OnWorkerThread(file, worker) => {
                 let (file, locked) = (Arc::clone(file), Arc::clone(directory));
                 // Move the directory lock into the job, so that it is held during the write even if the executor ends.
                 let write = move |(): &mut ()| {
@@ -87,7 +87,7 @@ impl Segment {
                 worker.run(write).await
             }
         };
-        if !matches!(self.file, SegmentFile::Blocking(..)) {
+        if !matches!(self.file, SegmentFile::OnWorkerThread(..)) {
             record_io_poll();
         }
         let error = match written {
@@ -104,7 +104,7 @@ impl Segment {
         _ = match self.file {
             SegmentFile::Direct(file) => file.close().await,
             SegmentFile::Buffered(file) => file.close().await,
-            SegmentFile::Blocking(..) => Ok(()),
+            SegmentFile::OnWorkerThread(..) => Ok(()),
         };
     }
 }

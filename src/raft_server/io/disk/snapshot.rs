@@ -37,7 +37,7 @@ pub(super) struct SnapshotFiles {
     outcome_sender: UnboundedSender<SnapshotOutcome>,
     directory: Weak<Directory>,
     worker: WorkerThread<()>,
-    owner: LogOwner,
+    log_owner: LogOwner,
     next_temp_id: Cell<u64>,
 }
 
@@ -45,11 +45,11 @@ impl SnapshotFiles {
     pub(super) fn new(
         directory: &Arc<Directory>,
         worker: WorkerThread<()>,
-        owner: LogOwner,
+        log_owner: LogOwner,
         outcome_sender: UnboundedSender<SnapshotOutcome>,
     ) -> Self {
         let directory = Arc::downgrade(directory);
-        Self { outcome_sender, directory, worker, owner, next_temp_id: Cell::new(0) }
+        Self { outcome_sender, directory, worker, log_owner, next_temp_id: Cell::new(0) }
     }
 
     pub(super) async fn create(&self, group: GroupId) -> Result<DiskSnapshotWriter, StorageError> {
@@ -109,7 +109,7 @@ impl SnapshotFiles {
         self.worker.run(move |()| directory.remove(&directory.snapshot_path(group))).await
     }
 
-    pub(super) async fn create_spill(&self) -> Result<SpillFile, StorageError> {
+    pub(super) async fn create_spill_file(&self) -> Result<SpillFile, StorageError> {
         let directory = Directory::upgrade_weak(&self.directory)?;
         let path = directory
             .temp_snapshot_path(GroupId(0), self.next_temp_id.replace(self.next_temp_id.get() + 1));
@@ -123,7 +123,7 @@ impl SnapshotFiles {
 
     /// Builds the file header, which names only the owner and group. The host's metadata is in the first chunk.
     fn file_header(&self, group: GroupId) -> SnapshotHeader {
-        SnapshotHeader { creator: self.owner, group, ..SnapshotHeader::default() }
+        SnapshotHeader { creator: self.log_owner, group, ..SnapshotHeader::default() }
     }
 }
 
@@ -168,8 +168,8 @@ impl SnapshotWriter for DiskSnapshotWriter {
             let written = file
                 .write_all_at(&part, offset)
                 .and_then(|()| if needs_sync { sync_and_drop_cache(&file) } else { Ok(()) });
-            // Delete the failed snapshot at once: deleting spare segments needs a free disk block to update the segment
-            // list.
+            // Delete the partial snapshot at once, as it may have filled the disk. Even deleting spare log segments
+            // needs a free block, to update the segment list.
             if written.is_err()
                 && let Some(_lock) = directory.upgrade()
             {
@@ -240,9 +240,8 @@ impl DiskSnapshotReader {
             if header.is_some_and(|header| *header != self.header) {
                 return Err(damaged_error(&self.path, "it comes from another group or directory"));
             }
-            if let Some(chunk) =
-                self.decoder.next_chunk().map_err(|it| to_storage_error(&self.path, it))?
-            {
+            let next = self.decoder.next_chunk().map_err(|it| to_storage_error(&self.path, it))?;
+            if let Some(chunk) = next {
                 return Ok(Some(chunk.to_vec()));
             }
             if self.offset == self.length {

@@ -31,7 +31,7 @@ const ZEROING_CHUNK_BYTES: usize = 128 << 10;
 /// The pause after zeroing each slice, while the log is in use.
 const ZEROING_PAUSE: Duration = Duration::from_millis(2);
 /// The number of spare segments that are never deleted as surplus. The log requests no more than this.
-const SPARES_KEPT: u64 = 3;
+const SPARE_SEGMENTS_TO_KEEP: u64 = 3;
 
 pub(super) struct SpareSegments {
     /// The only thread that modifies the marker file.
@@ -43,10 +43,11 @@ pub(super) struct SpareSegments {
     options: Options,
     /// Whether the last segment creation failed and a warning was logged.
     has_warned: bool,
-    /// The segments left to start until unused spare segments are deleted, once per cycle through all segment files.
+    /// Counts down with each segment that the log starts. At 0, the log has cycled through all its files once, and the
+    /// spare files that stayed unused are deleted.
     segments_until_prune: u64,
-    /// The fewest spare segments during this cycle through all segment files, i.e. how many the log did not need.
-    idle_spares: u64,
+    /// The lowest spare segment count since the log last cycled through all its files. That many were never needed.
+    idle_spare_count: u64,
 }
 
 struct PendingSegment {
@@ -67,7 +68,7 @@ impl SpareSegments {
             options,
             has_warned: false,
             segments_until_prune: 0,
-            idle_spares: 0,
+            idle_spare_count: 0,
         })
     }
 
@@ -97,9 +98,8 @@ impl SpareSegments {
             false
         });
         self.start_creation(wal, directory, ZEROING_PAUSE);
-        if let Some(pending) =
-            self.pending_segment.as_ref().filter(|_| self.disk_reserve.is_nearly_full(wal))
-        {
+        let pending = self.pending_segment.as_ref();
+        if let Some(pending) = pending.filter(|_| self.disk_reserve.is_nearly_full(wal)) {
             _ = pending.stop_zeroing.send(());
         }
     }
@@ -108,7 +108,7 @@ impl SpareSegments {
     pub(super) fn is_busy(&self) -> bool {
         self.pending_segment.is_some()
             || !self.pending_deletions.is_empty()
-            || self.disk_reserve.retry_at().is_some()
+            || self.disk_reserve.segment_retry_at().is_some()
     }
 
     /// Waits for a segment file that the log is blocked on. Creates none on a full disk, or before a retry is due.
@@ -126,7 +126,7 @@ impl SpareSegments {
     }
 
     /// Deletes spare segments if a snapshot ran out of disk space, and allows new ones once a snapshot is committed.
-    pub(super) fn on_snapshot(
+    pub(super) fn on_snapshot_outcome(
         &mut self,
         wal: &mut Log,
         directory: &Arc<Directory>,
@@ -144,10 +144,10 @@ impl SpareSegments {
 
     /// Counts a newly started segment. After each cycle through all files, deletes the spares that stayed unused.
     pub(super) fn on_segment_started(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.idle_spares = self.idle_spares.min(spare_count(wal));
+        self.idle_spare_count = self.idle_spare_count.min(spare_count(wal));
         if self.segments_until_prune == 0 {
-            self.discard_surplus_spares(wal, directory, self.idle_spares);
-            self.idle_spares = spare_count(wal);
+            self.discard_excess_spares(wal, directory, self.idle_spare_count);
+            self.idle_spare_count = spare_count(wal);
             self.segments_until_prune = spare_count(wal) + wal.live_segments() as u64;
         }
         self.segments_until_prune -= 1;
@@ -155,8 +155,8 @@ impl SpareSegments {
 
     /// Deletes surplus spare segments, because the log is idle.
     pub(super) fn on_idle(&mut self, wal: &mut Log, directory: &Arc<Directory>) {
-        self.discard_surplus_spares(wal, directory, spare_count(wal));
-        self.idle_spares = self.idle_spares.min(spare_count(wal));
+        self.discard_excess_spares(wal, directory, spare_count(wal));
+        self.idle_spare_count = self.idle_spare_count.min(spare_count(wal));
     }
 
     /// Cancels any segment creation, stores the log's `end`, if given, in the marker file, and waits for that write.
@@ -183,7 +183,7 @@ impl SpareSegments {
         let Some(segment) = wanted.pop() else { return };
         assert!(wanted.is_empty() && self.pending_segment.is_none(), "one file is made at a time");
         let ((stop_sender, stop_zeroing), directory) = (mpsc::channel(), Arc::clone(directory));
-        let pace = ZeroingPace { pause, stop_zeroing };
+        let pace = SegmentZeroingThrottle { pause, stop_zeroing };
         let check_space = self.options.space_check_hook;
         let result_receiver = self.worker.queue_job(move |marker| {
             check_space(directory.path())
@@ -208,7 +208,7 @@ impl SpareSegments {
         let PendingSegment { segment, .. } =
             self.pending_segment.take().expect("a file was ordered");
         if let Err(error) = &result {
-            self.disk_reserve.segment_failed(wal, segment, SystemClock.now());
+            self.disk_reserve.segment_creation_failed(wal, segment, SystemClock.now());
             if !self.has_warned {
                 tracing::warn!("the log cannot grow: {error}");
             }
@@ -219,9 +219,10 @@ impl SpareSegments {
         result
     }
 
-    /// Deletes the unused spare segments in excess of [`SPARES_KEPT`].
-    fn discard_surplus_spares(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
-        let segments: Vec<_> = (SPARES_KEPT..unused).map_while(|_| wal.discard_spare()).collect();
+    /// Deletes the unused spare segments in excess of [`SPARE_SEGMENTS_TO_KEEP`].
+    fn discard_excess_spares(&mut self, wal: &mut Log, directory: &Arc<Directory>, unused: u64) {
+        let segments: Vec<_> =
+            (SPARE_SEGMENTS_TO_KEEP..unused).map_while(|_| wal.discard_spare()).collect();
         self.remove(directory, segments);
     }
 
@@ -230,19 +231,19 @@ impl SpareSegments {
             return;
         }
         let directory = Arc::clone(directory);
-        self.pending_deletions.push(
-            self.worker.queue_job(move |marker| remove_segment_files(&directory, marker, segments)),
-        );
+        let job =
+            self.worker.queue_job(move |marker| remove_segment_files(&directory, marker, segments));
+        self.pending_deletions.push(job);
     }
 }
 
 /// Controls how fast a new segment file is zeroed.
-struct ZeroingPace {
+struct SegmentZeroingThrottle {
     pause: Duration,
     stop_zeroing: mpsc::Receiver<()>,
 }
 
-/// Returns the number of spare segments. The current segment's free space is rounded away.
+/// Returns the number of unused segment files. Rounding down leaves out the current segment's free space.
 fn spare_count(wal: &Log) -> u64 {
     wal.free_bytes() / wal.segment_bytes()
 }
@@ -251,10 +252,10 @@ fn create_segment_file(
     directory: &Directory,
     marker: &mut MarkerFile,
     segment: SegmentId,
-    pace: &ZeroingPace,
+    pace: &SegmentZeroingThrottle,
 ) -> Result<(), StorageError> {
     if marker.segments.contains(&segment) {
-        // A previous attempt created the segment, but ran out of disk space when listing it in the marker file.
+        // The file exists, but the disk was too full to save the updated list of segments. Retry only that step.
         return marker.store(directory);
     }
     let path = directory.segment_path(segment);
@@ -287,7 +288,7 @@ fn remove_segment_files(
     Vec::new()
 }
 
-fn write_zeros(path: &Path, length: u64, pace: &ZeroingPace) -> io::Result<()> {
+fn write_zeros(path: &Path, length: u64, pace: &SegmentZeroingThrottle) -> io::Result<()> {
     let file = File::create(path)?;
     let is_allocated = match fallocate(&file, FallocateFlags::empty(), 0, length) {
         Err(Errno::OPNOTSUPP) => false,

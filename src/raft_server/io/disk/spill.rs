@@ -23,12 +23,12 @@ pub(super) struct SpillFile {
     path: PathBuf,
     /// The open file. `None` only during `drop`.
     file: Option<Arc<File>>,
-    blocks: Vec<SpillBlock>,
+    blocks: Vec<SpilledEntryBlock>,
 }
 
 /// A block of log entries in the spill file, which is written and read as a unit.
 #[derive(Clone, Copy)]
-struct SpillBlock {
+struct SpilledEntryBlock {
     first_index: Index,
     offset: u64,
     bytes: usize,
@@ -59,7 +59,7 @@ impl SpillFile {
                 encode_spilled_entry(&entry, &mut bytes);
             }
             let (file, checksum) = (self.file(), crc32c(&bytes));
-            let block = SpillBlock { first_index, offset, bytes: bytes.len(), checksum };
+            let block = SpilledEntryBlock { first_index, offset, bytes: bytes.len(), checksum };
             // Sync each block. Otherwise the kernel would later flush all blocks at once, which would delay log writes.
             let written = self
                 .worker

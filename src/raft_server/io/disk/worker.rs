@@ -15,17 +15,17 @@ type Job<S> = Box<dyn FnOnce(&mut S) + Send>;
 /// Runs jobs on its state `S`, one at a time and in order. The thread ends after the last clone is dropped.
 #[derive(Clone)]
 pub(super) struct WorkerThread<S> {
-    jobs: mpsc::Sender<Job<S>>,
+    job_sender: mpsc::Sender<Job<S>>,
 }
 
 impl<S: Send + 'static> WorkerThread<S> {
     pub(super) fn start(name: &str, mut state: S) -> Result<Self, StorageError> {
-        let (jobs, queue) = mpsc::channel::<Job<S>>();
+        let (job_sender, queue) = mpsc::channel::<Job<S>>();
         thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || queue.into_iter().for_each(|job| job(&mut state)))
             .map_err(|error| StorageError::io(format!("start the thread {name}"), error))?;
-        Ok(Self { jobs })
+        Ok(Self { job_sender })
     }
 
     /// Queues a job, which runs even if its result is not awaited. Its captures are dropped before the result is sent.
@@ -34,7 +34,7 @@ impl<S: Send + 'static> WorkerThread<S> {
         job: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let (sender, result) = oneshot::channel();
-        _ = self.jobs.send(Box::new(move |state| _ = sender.send(job(state))));
+        _ = self.job_sender.send(Box::new(move |state| _ = sender.send(job(state))));
         result
     }
 

@@ -171,9 +171,9 @@ fn hosts_with_tls_form_a_group_and_answer_a_plain_greeting_with_an_alert() {
     servers.iter().for_each(stop_host);
 }
 
-/// Stops a host once its end mark file records `command` as durable. Leaves its files as a kill would have, but with
-/// zeros in the log from that command on.
-fn kill_and_zero_from(node: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
+/// Simulates losing the log's tail: waits until the `log-end` file records `command` as durable, stops the host, leaves
+/// its files as a kill would have, and zeroes the log from that command on.
+fn kill_and_zero_log_tail(node: &TestNode, server: &Handle<AppendMachine>, command: &[u8]) {
     let files = ["segment-0.log", "log-end", "raft-host"];
     let [segment, mark, marker] = files.map(|name| node.io_config().directory.join(name));
     let mut log = fs::read(&segment).unwrap();
@@ -203,7 +203,7 @@ fn a_host_whose_log_has_lost_its_end_refuses_to_start_and_is_restored_empty() {
         servers[0].submit(format!("command-{number}")).wait().unwrap();
     }
     let expected = read_machine_state(&servers[0]);
-    kill_and_zero_from(&nodes[2], &servers[2], b"command-20");
+    kill_and_zero_log_tail(&nodes[2], &servers[2], b"command-20");
     stop_host(&servers[0]);
 
     let error = HostHandle::spawn(nodes[2].config(), nodes[2].io_config()).unwrap_err().to_string();
@@ -223,7 +223,7 @@ fn a_sole_host_starts_after_tail_loss_if_its_mark_is_deleted() {
     for command in ["kept", "lost command"] {
         server.submit(command).wait().unwrap();
     }
-    kill_and_zero_from(&node, &server, b"lost command");
+    kill_and_zero_log_tail(&node, &server, b"lost command");
     HostHandle::spawn(node.config(), node.io_config()).unwrap_err();
     fs::remove_file(node.io_config().directory.join("log-end")).unwrap();
     let server = node.spawn(&group_config([&node]));

@@ -22,7 +22,7 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    pub(super) fn plain(socket: Socket) -> Self {
+    pub(super) fn without_tls(socket: Socket) -> Self {
         Self {
             socket,
             #[cfg(feature = "tls")]
@@ -42,7 +42,7 @@ impl Channel {
             while is_open && !session.has_input() {
                 is_open = ready!(self.socket.poll_read(context, |it| session.receive(it)))??;
             }
-            return Poll::Ready(Ok(session.take_input(consume)));
+            return Poll::Ready(Ok(session.consume_plaintext(consume)));
         }
         self.socket.poll_read(context, consume)
     }
@@ -65,9 +65,8 @@ impl Channel {
     ) -> Poll<io::Result<usize>> {
         #[cfg(feature = "tls")]
         if let Some(session) = &self.tls_session {
-            return session
-                .borrow_mut()
-                .poll_write(slices, |it| self.socket.poll_write(context, it));
+            let mut session = session.borrow_mut();
+            return session.poll_write(slices, |it| self.socket.poll_write(context, it));
         }
         self.socket.poll_write(context, slices)
     }

@@ -8,7 +8,7 @@ use super::channel::Channel;
 use super::queues::SendQueue;
 use super::wire::{Greeting, Packet};
 use crate::api::members::Address;
-use crate::io::runtime::{Task, spawn};
+use crate::io::runtime::{SpawnedTask, spawn};
 
 /// A connection, from the dial or the accept until it is closed.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(super) struct Connection {
     /// Wakes the writing task, which sleeps while the send queue is empty.
     writer_waker: Cell<Option<Waker>>,
     /// The reading and the writing task. Dropping them cancels them.
-    tasks: RefCell<Vec<Task<()>>>,
+    tasks: RefCell<Vec<SpawnedTask<()>>>,
     is_closed: Cell<bool>,
 }
 
@@ -71,7 +71,7 @@ impl Connection {
         backlog.push(packet);
         if let (true, Some(channel)) = (is_first, self.channel.get()) {
             let count = backlog.with_slices(|slices| channel.write(slices));
-            backlog.advance(count);
+            backlog.consume_written_bytes(count);
             if !backlog.is_empty() {
                 self.wake_writer();
             }
@@ -86,7 +86,7 @@ impl Connection {
             let count = ready!(backlog.with_slices(|slices| channel.poll_write(context, slices)))?;
             // Count partial writes as activity, because on a slow link one frame can outlast the idle timeout.
             self.idle_secs.set(0);
-            backlog.advance(count);
+            backlog.consume_written_bytes(count);
         }
         if self.goodbye_sent.get() && self.goodbye_received.get() {
             return Poll::Ready(Ok(()));

@@ -24,7 +24,7 @@ pub(super) enum Fault {
     #[error("the other end has closed the connection")]
     Closed,
     #[error("the other end has restarted")]
-    Restarted,
+    PeerRestarted,
     #[error("the other end does not greet: it hangs, or is no Raft host")]
     GreetingTimeout,
     #[error("frames are dropped, because {} MiB wait to be sent", QUEUE_BYTES_MAX >> 20)]
@@ -69,7 +69,7 @@ impl FaultLog {
         }
         self.logged_faults.push(key);
         let peer = peer.map_or_else(|| remote.to_owned(), Address::to_string);
-        if matches!(fault, Fault::Closed | Fault::Restarted) {
+        if matches!(fault, Fault::Closed | Fault::PeerRestarted) {
             tracing::info!(host = %own, %peer, "{fault}");
         } else {
             tracing::warn!(host = %own, %peer, "{fault}");

@@ -30,7 +30,7 @@ use self::socket::ListeningPort;
 use self::wire::Greeting;
 use super::clock::SystemClock;
 use super::os_error::os_error;
-use super::runtime::{Task, spawn, watch_executor};
+use super::runtime::{SpawnedTask, executor_stall_watchdog, spawn};
 use super::timers::sleep;
 #[cfg(feature = "tls")]
 use super::tls::{Certificates, TlsConfig};
@@ -50,7 +50,7 @@ pub struct TcpTransport {
     pool: Rc<ConnectionPool>,
     ports: Vec<ListeningPort>,
     /// The accept tasks and the timeout sweep, which run until dropped.
-    tasks: Vec<Task<()>>,
+    tasks: Vec<SpawnedTask<()>>,
 }
 
 impl TcpTransport {
@@ -85,7 +85,7 @@ impl TcpTransport {
 
     async fn listen(listen: &str, links: ConnectionPool) -> Result<Self, Error> {
         check_port(listen, "IoConfig::listen")?;
-        let _watchdog = watch_executor();
+        let _watchdog = executor_stall_watchdog();
         let refused = |error| cannot_listen(listen, &error);
         let ports = ListeningPort::bind_all(listen).await.map_err(refused)?;
         let links = Rc::new(links);

@@ -25,18 +25,18 @@ use crate::parts::{Arrival, FRAME_BYTES_MAX};
 /// The interval of timeout checks. Timeouts count these sweeps, so frames need no clock reads, and a local pause does
 /// not time peers out.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout for the peer's greeting, in one-second sweeps.
+/// The seconds that a peer has to send its first message. A check that runs once a second counts them.
 pub(super) const GREETING_TIMEOUT_SECS: u32 = 5;
-/// The idle timeout, in one-second sweeps. The peer then has the same time to acknowledge the close.
+/// The seconds after which an idle connection is closed. The peer then has as long to acknowledge the close.
 pub(super) const IDLE_TIMEOUT_SECS: u32 = 60;
-/// How long repeats of a logged fault are suppressed, in one-second sweeps.
+/// For how many seconds a connection error that was just logged is not logged again.
 const LOG_MUTE_SECS: u32 = 60;
 /// The limit on connections without a greeting, so that unknown clients cannot exhaust the file descriptors.
 const PENDING_GREETINGS_MAX: usize = 128;
 /// The delay before accepting again after an error, or while too many connections have sent no greeting.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// After this many bytes a reader lets the executor poll its other I/O.
-const READ_YIELD_BYTES: usize = 1 << 20;
+const BYTES_READ_BEFORE_YIELD: usize = 1 << 20;
 
 pub(super) struct ConnectionPool {
     greeting: Greeting,
@@ -161,14 +161,14 @@ impl ConnectionPool {
         #[cfg(feature = "tls")]
         let channel = match self.open_channel(&connection, socket).await {
             Ok(channel) => channel,
-            Err(fault) => return self.fail_with_remote(&connection, &fault, &remote),
+            Err(fault) => return self.close_failed_connection(&connection, &fault, &remote),
         };
         #[cfg(not(feature = "tls"))]
         let channel = Channel::plain(socket);
         let channel = connection.attach_channel(channel, &self.greeting);
         connection.spawn(self.clone().write(connection.clone()));
         if let Err(fault) = self.read(&connection, channel).await {
-            self.fail_with_remote(&connection, &fault, &remote);
+            self.close_failed_connection(&connection, &fault, &remote);
         }
     }
 
@@ -218,7 +218,7 @@ impl ConnectionPool {
                 }
             }
             result.map_err(Fault::from_io)??;
-            if bytes_read >= READ_YIELD_BYTES {
+            if bytes_read >= BYTES_READ_BEFORE_YIELD {
                 bytes_read = 0;
                 sleep(Duration::ZERO).await;
             }
@@ -230,7 +230,7 @@ impl ConnectionPool {
         let is_earlier =
             |peer: &Greeting| peer.address == greeting.address && peer.boot_id != greeting.boot_id;
         for earlier in self.connections_where(|it| it.peer.get().is_some_and(is_earlier)) {
-            self.fail_connection(&earlier, &Fault::Restarted);
+            self.fail_connection(&earlier, &Fault::PeerRestarted);
         }
         let address = &connection.peer.get_or_init(|| greeting).address;
         if connection.dialled.is_some() {
@@ -238,8 +238,7 @@ impl ConnectionPool {
         }
         let rival = self.routes.borrow().get(address).filter(|it| it.dialled.is_some()).cloned();
         match rival {
-            // Prefer the accepted connection, because the peer has not seen this host's pending dial, which may never
-            // succeed.
+            // Both hosts dialled each other. Keep the peer's connection: ours is not established yet, and may never be.
             Some(rival) if rival.channel.get().is_none() => {
                 self.close(&rival);
                 rival.send_queue.borrow_mut().take().into_iter().for_each(|it| connection.send(it));
@@ -268,12 +267,12 @@ impl ConnectionPool {
 
     fn fail_connection(&self, connection: &Rc<Connection>, fault: &Fault) {
         let remote = connection.channel.get().map(|it| it.socket.remote_address());
-        self.fail_with_remote(connection, fault, &remote.unwrap_or_default());
+        self.close_failed_connection(connection, fault, &remote.unwrap_or_default());
     }
 
     /// Closes a failed connection, and reports a disconnect for each address routed over it. A connection that was
     /// already replaced by a newer one is reported only if it received corrupt data.
-    fn fail_with_remote(&self, connection: &Rc<Connection>, fault: &Fault, remote: &str) {
+    fn close_failed_connection(&self, connection: &Rc<Connection>, fault: &Fault, remote: &str) {
         let mut addresses = self.remove_routes(connection);
         if !self.close(connection) {
             return;
@@ -331,7 +330,9 @@ impl ConnectionPool {
         connection: &Connection,
         socket: Socket,
     ) -> Result<Channel, Fault> {
-        let Some(certificates) = &self.certificates else { return Ok(Channel::plain(socket)) };
+        let Some(certificates) = &self.certificates else {
+            return Ok(Channel::without_tls(socket));
+        };
         let session =
             certificates.begin_session(connection.dialled.as_ref()).map_err(Fault::Refused)?;
         let timeout = async {

@@ -66,7 +66,7 @@ impl SendQueue {
     }
 
     /// Consumes `count` bytes that were written to the socket.
-    pub(super) fn advance(&mut self, count: usize) {
+    pub(super) fn consume_written_bytes(&mut self, count: usize) {
         self.written_bytes += count;
         while let Some(packet) = self.packets.pop_front_if(|it| it.size() <= self.written_bytes) {
             self.written_bytes -= packet.size();

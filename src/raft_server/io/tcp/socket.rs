@@ -53,7 +53,7 @@ impl ListeningPort {
     /// Listens on each address of `name` that is this machine's.
     pub(super) async fn bind_all(name: &str) -> io::Result<Vec<Self>> {
         let (mut ports, mut failure) = (Vec::new(), no_address_error());
-        for address in resolve(name).await? {
+        for address in resolve_host_name(name).await? {
             match Self::bind(address).await {
                 Ok(port) => ports.push(port),
                 // Fail if any address is in use. Otherwise two hosts could share a host name by binding one address each.
@@ -106,7 +106,7 @@ impl Listener {
 impl Socket {
     /// Looks `name` up anew, and connects to the first of its addresses that answers.
     pub(super) async fn connect(name: &str) -> io::Result<Self> {
-        Self::connect_any(resolve(name).await?).await
+        Self::connect_any(resolve_host_name(name).await?).await
     }
 
     pub(super) async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<Self> {
@@ -207,14 +207,13 @@ impl AsFd for Socket {
 }
 
 /// Looks a name up on a thread of its own. On glommio's one blocking thread, a slow name server would hold up the disk.
-async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
+async fn resolve_host_name(name: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = name.parse() {
         return Ok(vec![address]);
     }
     let (name, (sender, receiver)) = (name.to_owned(), oneshot::channel());
-    thread::Builder::new()
-        .name("raft-resolve".to_owned())
-        .spawn(move || _ = sender.send(name.to_socket_addrs()))?;
+    let resolver = thread::Builder::new().name("raft-resolve".to_owned());
+    resolver.spawn(move || _ = sender.send(name.to_socket_addrs()))?;
     let mut addresses = Vec::new();
     for address in receiver.await.map_err(io::Error::other)?? {
         if !addresses.contains(&address) {

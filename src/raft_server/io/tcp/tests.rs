@@ -85,7 +85,7 @@ async fn exchange_frames(a: &mut Endpoint, b: &mut Endpoint) {
 }
 
 /// The bytes of a connection from `address` that carries `frame`.
-fn connection_bytes(address: &Address, frame: &[u8]) -> Vec<u8> {
+fn encode_greeting_and_frame(address: &Address, frame: &[u8]) -> Vec<u8> {
     let greeting = Greeting { boot_id: 7, address: address.clone() }.encode();
     let packets = greeting.into_iter().chain([Packet::frame(frame.to_vec())]);
     packets.flat_map(|packet| [packet.header.to_vec(), packet.body].concat()).collect()
@@ -202,7 +202,7 @@ fn a_refused_dial_is_reported_and_a_restarted_peer_gets_the_next_frame() {
 #[test]
 fn a_restarted_peers_greeting_closes_its_old_connection() {
     with_endpoints(async |mut a, mut b| {
-        let old = a.connect_raw(&connection_bytes(&b.address, b"old")).await;
+        let old = a.connect_raw(&encode_greeting_and_frame(&b.address, b"old")).await;
         a.expect_frame(b"old").await;
         b.send(&a.address, b"new");
         a.expect_disconnect(&b.address).await;
@@ -233,7 +233,7 @@ fn foreign_clients_and_bad_frames_end_only_their_connection() {
             wait_closed(a.connect_raw(bytes).await).await;
         }
         let third = ReservedPort::new();
-        let mut bytes = connection_bytes(&third.address.into(), b"frame");
+        let mut bytes = encode_greeting_and_frame(&third.address.into(), b"frame");
         *bytes.last_mut().unwrap() ^= 1;
         wait_closed(a.connect_raw(&bytes).await).await;
         a.expect_disconnect(&third.address.into()).await;

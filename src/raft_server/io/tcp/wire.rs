@@ -215,13 +215,13 @@ mod tests {
         Greeting { boot_id: 0x0102, address: "a:1".into() }
     }
 
-    fn bytes_of(packets: impl IntoIterator<Item = Packet>) -> Vec<u8> {
+    fn packets_to_bytes(packets: impl IntoIterator<Item = Packet>) -> Vec<u8> {
         packets.into_iter().flat_map(|it| [it.header.to_vec(), it.body].concat()).collect()
     }
 
     fn sample_stream() -> Vec<u8> {
         let rest = [Packet::frame(b"xy".to_vec()), Packet::frame(Vec::new()), Packet::goodbye()];
-        bytes_of(sample_greeting().encode().into_iter().chain(rest))
+        packets_to_bytes(sample_greeting().encode().into_iter().chain(rest))
     }
 
     fn decode_in_chunks(bytes: &[u8], cut: usize) -> Result<Vec<DecodedPacket>, WireError> {
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(decode_in_chunks(b"SUNSRAFT\x02\0\0\0", 1), Err(WireError::UnknownVersion(2)));
         let after = |valid_len: usize, packet| {
             let packets = sample_greeting().encode().into_iter().take(valid_len).chain([packet]);
-            decode_in_chunks(&bytes_of(packets), 1)
+            decode_in_chunks(&packets_to_bytes(packets), 1)
         };
         for body in [&b"short"[..], b"12345678", b"12345678\xff"] {
             assert_eq!(after(1, Packet::frame(body.to_vec())), Err(WireError::BadGreeting));
@@ -283,7 +283,7 @@ mod tests {
     fn memory_grows_with_the_bytes_that_come_and_not_with_the_claimed_length() {
         let claim = Packet::new(u32::try_from(FRAME_BYTES_MAX).unwrap(), vec![0; 100]);
         let mut decoder = Decoder { stage: DecodeStage::Frames, ..Decoder::default() };
-        assert_eq!(decoder.next_packet(&mut &bytes_of([claim])[..]), Ok(None));
+        assert_eq!(decoder.next_packet(&mut &packets_to_bytes([claim])[..]), Ok(None));
         assert!(decoder.body.capacity() <= 200);
     }
 }

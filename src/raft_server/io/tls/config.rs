@@ -54,10 +54,8 @@ impl TlsConfig {
         if tls.nonstandard_cert {
             let cause = "a host's certificate needs a subjectAltName, and both serverAuth and clientAuth in any \
                          extendedKeyUsage";
-            return Err(unusable(TlsError {
-                path: self.files.certificate.clone(),
-                cause: cause.to_owned(),
-            }));
+            let path = self.files.certificate.clone();
+            return Err(unusable(TlsError { path, cause: cause.to_owned() }));
         }
         Ok(tls)
     }

@@ -18,7 +18,7 @@ use crate::io::os_error::os_error;
 /// How often the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of polls between two warnings about unusable certificate files.
-const POLLS_PER_WARNING: u32 = 60;
+const FILE_POLLS_BETWEEN_WARNINGS: u32 = 60;
 
 /// The contents of each certificate or key file, or `None` for an unreadable file.
 type FileContents = Vec<Option<Vec<u8>>>;
@@ -35,7 +35,7 @@ struct CertificateWatcher {
     address: Address,
     /// The contents of the TLS files just before the current certificates were loaded, to detect changes.
     loaded: FileContents,
-    /// The number of consecutive failures to reload the certificates, modulo [`POLLS_PER_WARNING`].
+    /// The number of consecutive failures to reload the certificates, modulo [`FILE_POLLS_BETWEEN_WARNINGS`].
     failures: u32,
 }
 
@@ -99,7 +99,7 @@ impl CertificateWatcher {
                 if self.failures == 1 {
                     tracing::warn!(host = %self.address, "the old certificates stay in use: {error}");
                 }
-                self.failures = (self.failures + 1) % POLLS_PER_WARNING;
+                self.failures = (self.failures + 1) % FILE_POLLS_BETWEEN_WARNINGS;
                 None
             }
         }
@@ -126,9 +126,8 @@ mod tests {
         assert!(watcher.reload_if_changed().is_none());
         fs::remove_file(&own).unwrap();
         assert!(watcher.reload_if_changed().is_none());
-        for (host, year, is_usable) in
-            [("db2", 2100, false), ("db1", 2001, false), ("db1", 2100, true)]
-        {
+        let cases = [("db2", 2100, false), ("db1", 2001, false), ("db1", 2100, true)];
+        for (host, year, is_usable) in cases {
             authority.issue_until("own", &[host], year);
             assert_eq!(watcher.reload_if_changed().is_some(), is_usable, "{host} until {year}");
         }

@@ -15,14 +15,14 @@ pub(crate) struct Session {
     /// Decrypted bytes that the reader has not taken.
     input: Vec<u8>,
     /// The TLS records not yet written to the socket.
-    output: Vec<u8>,
+    unsent_tls: Vec<u8>,
     /// The plaintext that has been encrypted, but not yet reported to the caller as written.
     pending_plaintext: Vec<u8>,
 }
 
 impl Session {
     pub(super) fn new(tunnel: Tunnel) -> Self {
-        Self { tunnel, input: Vec::new(), output: Vec::new(), pending_plaintext: Vec::new() }
+        Self { tunnel, input: Vec::new(), unsent_tls: Vec::new(), pending_plaintext: Vec::new() }
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {
@@ -45,7 +45,7 @@ impl Session {
     }
 
     /// Passes the decrypted bytes to `consume`.
-    pub(crate) fn take_input<T>(&mut self, consume: impl FnOnce(&[u8]) -> T) -> T {
+    pub(crate) fn consume_plaintext<T>(&mut self, consume: impl FnOnce(&[u8]) -> T) -> T {
         let result = consume(&self.input);
         self.input.clear();
         result
@@ -63,9 +63,8 @@ impl Session {
                 let count = slice.len().min(ENCRYPT_BYTES_MAX - self.pending_plaintext.len());
                 self.pending_plaintext.extend_from_slice(&slice[..count]);
             }
-            self.tunnel
-                .encrypt(&self.pending_plaintext)
-                .inspect_err(|_| self.pending_plaintext.clear())?;
+            let encrypted = self.tunnel.encrypt(&self.pending_plaintext);
+            encrypted.inspect_err(|_| self.pending_plaintext.clear())?;
         }
         ready!(self.poll_flush(send))?;
         let count = self.pending_plaintext.len();
@@ -78,11 +77,11 @@ impl Session {
         &mut self,
         mut send: impl FnMut(&[IoSlice<'_>]) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<()>> {
-        self.tunnel.flush(&mut self.output);
-        while !self.output.is_empty() {
-            match ready!(send(&[IoSlice::new(&self.output)]))? {
+        self.tunnel.flush(&mut self.unsent_tls);
+        while !self.unsent_tls.is_empty() {
+            match ready!(send(&[IoSlice::new(&self.unsent_tls)]))? {
                 0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
-                count => _ = self.output.drain(..count),
+                count => _ = self.unsent_tls.drain(..count),
             }
         }
         Poll::Ready(Ok(()))

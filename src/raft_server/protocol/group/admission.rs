@@ -8,14 +8,14 @@ use super::replica::Replica;
 use crate::protocol::context::Context;
 
 impl Replica {
-    /// Returns the load level that decides which messages a lane accepts from its leader.
-    pub(super) fn load_level(&self, context: &Context, lane: &Lane) -> Fitness {
-        // Throttle only lanes whose committed entries wait for another lane, because the slowest lane must catch up.
+    /// Returns how overloaded this replica is, which decides the messages that `lane` accepts from its Raft leader.
+    pub(super) fn backpressure_level(&self, context: &Context, lane: &Lane) -> Fitness {
+        // Throttle a Raft log (lane) only if it is ahead of the group's others. The slowest must be free to catch up.
         let is_ahead =
             || self.merge.point(lane.log).is_some_and(|it| it.index < lane.raft.commit_index());
         let is_saturated =
             self.merge.admit(lane.log, 0).is_err() && is_ahead() || self.is_sync_overdue(context);
-        context.journal.load_level().max(if is_saturated {
+        context.journal.backpressure_level().max(if is_saturated {
             Fitness::Saturated
         } else {
             Fitness::Fit

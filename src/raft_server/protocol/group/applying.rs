@@ -9,7 +9,7 @@ use sunstar_raft::Configuration;
 use super::commands::PendingReply;
 use super::pending_work::Backlog;
 use super::replica::Replica;
-use super::state::applying::PartialEntry;
+use super::state::applying::PartlyAppliedEntry;
 use crate::api::error::Reason;
 use crate::api::machine::Position;
 use crate::protocol::context::Context;
@@ -29,7 +29,7 @@ impl Replica {
             return Ok(());
         }
         if self.apply_state.budget_bytes > 0
-            && let Some(partial) = self.apply_state.partial_entry.take()
+            && let Some(partial) = self.apply_state.partly_applied_entry.take()
         {
             self.execute(context, partial)?;
             // Stop at this entry boundary. Otherwise a slow machine might always pause mid-entry, starving reads and
@@ -43,7 +43,7 @@ impl Replica {
         }
         self.machine.commit()?;
         if !self.apply_state.is_mid_entry() {
-            work.reads.answer_applied(|lane, index| {
+            work.reads.answer_ready_reads(|lane, index| {
                 matches!(self.merge.read_index(self.id.with_lane(lane), index), Ok(Some(_)))
             });
         }
@@ -61,7 +61,7 @@ impl Replica {
         match entry.content {
             Content::Commands(payload) => {
                 if self.machine.stored().is_some() {
-                    self.snapshots.idle_sync_at =
+                    self.snapshots.sync_idle_machine_at =
                         context.after_election_timeouts(IDLE_SYNC_ELECTION_TIMEOUTS);
                 }
                 let decoded = Payload::decode(&payload)?;
@@ -73,29 +73,30 @@ impl Replica {
                     Payload::Commands(commands) => {
                         let (remaining_bytes, log_time) =
                             (commands.remaining_bytes(), entry.timestamp);
-                        let partial = PartialEntry { payload, remaining_bytes, log_time, replies };
+                        let partial =
+                            PartlyAppliedEntry { payload, remaining_bytes, log_time, replies };
                         self.execute(context, partial)?;
                     }
                 }
             }
             Content::Configuration(bytes) => {
                 let merged = Configuration::decode(&bytes).expect("Raft has checked it");
-                self.lanes[lane.lane() as usize].merged_config = merged;
-                self.steering.request_recheck();
+                self.lanes[lane.lane() as usize].config_at_last_merged_entry = merged;
+                self.membership_state.request_recheck();
             }
             Content::Nothing | Content::AddLane(_) | Content::RemoveLane(_) => {}
         }
         Ok(())
     }
 
-    /// Executes at least one command, and saves the rest of the entry if the event-loop turn runs out of time.
-    fn execute(&mut self, context: &Context, mut entry: PartialEntry) -> Result<(), Reason> {
+    /// Executes the entry's commands, at least one. If this event-loop turn runs out of time, saves the rest for later.
+    fn execute(&mut self, context: &Context, mut entry: PartlyAppliedEntry) -> Result<(), Reason> {
         let mut result = Ok(());
         let mut commands = CommandIter::from_payload_tail(&entry.payload, entry.remaining_bytes);
         for command in commands.by_ref() {
             self.applied_count += 1;
             let done = match entry.replies.next() {
-                Some(PendingReply::Output(done)) => Some(done),
+                Some(PendingReply::AwaitsOutput(done)) => Some(done),
                 Some(mut other) => {
                     other.answer_order_waiter();
                     None
@@ -103,8 +104,8 @@ impl Replica {
                 None => None,
             };
             let position = Position { index: self.applied_count, time: entry.log_time };
-            // Assign only on error: copying the large `Result` after each command would stall on the machine's memory
-            // writes.
+            // Assign `result` only on error. Copying this large value after each command would make the CPU wait for
+            // the state machine's pending memory writes.
             if let Err(reason) = self.machine.apply(command, position, done) {
                 result = Err(reason);
             }
@@ -114,7 +115,8 @@ impl Replica {
             }
         }
         entry.remaining_bytes = commands.remaining_bytes();
-        self.apply_state.partial_entry = Some(entry).filter(|entry| entry.remaining_bytes > 0);
+        self.apply_state.partly_applied_entry =
+            Some(entry).filter(|entry| entry.remaining_bytes > 0);
         result
     }
 }

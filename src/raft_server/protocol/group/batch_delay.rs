@@ -11,13 +11,13 @@ use sunstar_base::{Micros, Time};
 use sunstar_raft::hosting::RoundTime;
 
 /// The score at which callers count as closed-loop (resubmitting once answered). The score is capped at twice this.
-const CLOSED_LOOP_THRESHOLD: u8 = 8;
+const RESUBMIT_SCORE_THRESHOLD: u8 = 8;
 
 #[derive(Default)]
 pub(super) struct BatchDelay {
-    round_time: RoundTime,
-    /// The number of commands that the next batch may wait for: one per answered caller that has not resubmitted.
-    expected_commands: usize,
+    replication_round_time: RoundTime,
+    /// How many callers got a reply and have not sent another command yet. The next batch may wait for their commands.
+    awaited_command_count: usize,
     resubmit_deadline: Time,
     /// Estimates whether delaying a batch will enlarge it. Rises when all answered callers promptly submit another
     /// command, and falls when some do not.
@@ -27,40 +27,41 @@ pub(super) struct BatchDelay {
 impl BatchDelay {
     /// Records that the `commands` of a replication round that started at `began_at` were answered.
     pub(super) fn record_answers(&mut self, now: Time, began_at: Time, commands: usize) {
-        self.expire_expected_commands(now);
-        self.round_time.note(now.since(began_at));
-        if self.expected_commands == 0 {
-            self.resubmit_deadline = now + self.round_time.get().min(RoundTime::HOLD_MAX);
+        self.stop_awaiting_late_commands(now);
+        self.replication_round_time.note(now.since(began_at));
+        if self.awaited_command_count == 0 {
+            self.resubmit_deadline =
+                now + self.replication_round_time.get().min(RoundTime::HOLD_MAX);
         }
-        self.expected_commands += commands;
+        self.awaited_command_count += commands;
     }
 
     pub(super) fn record_submit(&mut self, now: Time) {
-        self.expire_expected_commands(now);
-        if self.expected_commands == 1 {
-            self.resubmit_score = (self.resubmit_score + 1).min(2 * CLOSED_LOOP_THRESHOLD);
+        self.stop_awaiting_late_commands(now);
+        if self.awaited_command_count == 1 {
+            self.resubmit_score = (self.resubmit_score + 1).min(2 * RESUBMIT_SCORE_THRESHOLD);
         }
-        self.expected_commands = self.expected_commands.saturating_sub(1);
+        self.awaited_command_count = self.awaited_command_count.saturating_sub(1);
     }
 
     /// Returns when a batch of `bytes` may be sent. `in_flight_since` is when the oldest unanswered batch was sent.
     pub(super) fn send_at(&self, bytes: usize, in_flight_since: Option<Time>) -> Time {
-        if self.resubmit_score < CLOSED_LOOP_THRESHOLD
+        if self.resubmit_score < RESUBMIT_SCORE_THRESHOLD
             || bytes > RoundTime::BYTES_MAX
-            || !self.round_time.is_short()
+            || !self.replication_round_time.is_short()
         {
             return Time(0);
         }
         match in_flight_since {
-            Some(since) => since + Micros(4 * self.round_time.get().0),
-            None if self.expected_commands > 0 => self.resubmit_deadline,
+            Some(since) => since + Micros(4 * self.replication_round_time.get().0),
+            None if self.awaited_command_count > 0 => self.resubmit_deadline,
             None => Time(0),
         }
     }
 
-    fn expire_expected_commands(&mut self, now: Time) {
-        if self.expected_commands > 0 && now > self.resubmit_deadline {
-            (self.expected_commands, self.resubmit_score) =
+    fn stop_awaiting_late_commands(&mut self, now: Time) {
+        if self.awaited_command_count > 0 && now > self.resubmit_deadline {
+            (self.awaited_command_count, self.resubmit_score) =
                 (0, self.resubmit_score.saturating_sub(2));
         }
     }

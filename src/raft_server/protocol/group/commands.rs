@@ -35,7 +35,7 @@ pub(super) const REQUEST_OVERHEAD_BYTES: usize = 128;
 
 /// The pending response to one command.
 pub(crate) enum PendingReply {
-    Output(OutputSender),
+    AwaitsOutput(OutputSender),
     /// A response that is sent before the command is applied, once its order among all lanes' commands is final.
     WhenOrdered(Callback<()>),
     MembershipChange(Callback<()>),
@@ -47,13 +47,13 @@ pub(super) struct CommandQueue {
     batch_count: u64,
     proposal_count: u64,
     /// The unsent batches by number, so that a retried batch precedes later ones.
-    unsent: BTreeMap<u64, Batch>,
+    unsent: BTreeMap<u64, CommandBatch>,
     /// The command batches proposed to Raft, keyed by the proposal's sequence number, which a retry renews.
     sent: BTreeMap<u64, SentBatch>,
-    /// The keys in `sent` of committed batches whose callers wait until their order among all lanes is final.
-    awaiting_final_order: Vec<u64>,
+    /// The committed batches (keys of `sent`) whose replies wait until no other log's entry can be ordered before them.
+    committed_unordered_batches: Vec<u64>,
     /// The sequence number of this server's last proposal before it installed another member's snapshot.
-    pre_snapshot_attempt: u64,
+    last_pre_snapshot_attempt: u64,
     /// The memory cost of all queued and proposed batches.
     bytes: usize,
     sent_bytes: usize,
@@ -67,18 +67,18 @@ pub(super) struct CommandQueue {
 }
 
 /// The commands of one entry.
-struct Batch {
-    number: u64,
+struct CommandBatch {
+    sequence_number: u64,
     payload: PayloadBuf,
     /// One pending response per command.
-    replies: Vec<PendingReply>,
+    pending_replies: Vec<PendingReply>,
     has_order_waiters: bool,
     /// The deadline of the batch's first command.
     deadline: Time,
 }
 
 struct SentBatch {
-    batch: Batch,
+    batch: CommandBatch,
     lane: u16,
     term: Term,
     sent_at: Time,
@@ -96,8 +96,8 @@ impl CommandQueue {
             proposal_count: 0,
             unsent: BTreeMap::new(),
             sent: BTreeMap::new(),
-            awaiting_final_order: Vec::new(),
-            pre_snapshot_attempt: 0,
+            committed_unordered_batches: Vec::new(),
+            last_pre_snapshot_attempt: 0,
             bytes: 0,
             sent_bytes: 0,
             last_batch_size: (0, 0),
@@ -131,7 +131,7 @@ impl CommandQueue {
         self.batch_delay.record_submit(context.now);
         // Join an existing batch only if its deadline is close to this command's, because the command inherits it.
         let earliest = context.request_deadline() - Micros(context.request_timeout.0 / 128);
-        let takes = |batch: &Batch| {
+        let takes = |batch: &CommandBatch| {
             batch.payload.holds_commands()
                 && batch.payload.len() + command.len() <= BATCH_TARGET_BYTES
                 && batch.deadline >= earliest
@@ -142,37 +142,37 @@ impl CommandQueue {
             let mut batch = self.begin_batch(context, PayloadBuf::for_commands());
             let (bytes, count) = std::mem::take(&mut self.last_batch_size);
             batch.payload.reserve(bytes);
-            batch.replies.reserve(count);
-            self.unsent.entry(batch.number).or_insert(batch)
+            batch.pending_replies.reserve(count);
+            self.unsent.entry(batch.sequence_number).or_insert(batch)
         };
         self.bytes -= batch.memory_cost();
         batch.payload.push(command);
         batch.has_order_waiters |= matches!(reply, PendingReply::WhenOrdered(_));
-        batch.replies.push(reply);
+        batch.pending_replies.push(reply);
         self.bytes += batch.memory_cost();
     }
 
-    pub(super) fn push_change(
+    pub(super) fn push_membership_change(
         &mut self,
         context: &Context,
         change: PayloadBuf,
         done: Callback<()>,
     ) {
         let mut batch = self.begin_batch(context, change);
-        batch.replies.push(PendingReply::MembershipChange(done));
+        batch.pending_replies.push(PendingReply::MembershipChange(done));
         self.bytes += REQUEST_OVERHEAD_BYTES;
-        self.unsent.insert(batch.number, batch);
+        self.unsent.insert(batch.sequence_number, batch);
     }
 
-    fn begin_batch(&mut self, context: &Context, payload: PayloadBuf) -> Batch {
+    fn begin_batch(&mut self, context: &Context, payload: PayloadBuf) -> CommandBatch {
         let deadline = context.request_deadline();
         self.batch_count += 1;
         self.bytes += payload.len();
         self.next_expiry_at = self.next_expiry_at.min(deadline);
-        Batch {
-            number: self.batch_count,
+        CommandBatch {
+            sequence_number: self.batch_count,
             payload,
-            replies: Vec::new(),
+            pending_replies: Vec::new(),
             has_order_waiters: false,
             deadline,
         }
@@ -188,9 +188,10 @@ impl CommandQueue {
     pub(super) fn take_next_proposal(&mut self, now: Time, lane: u16, term: Term) -> (u64, Bytes) {
         let (_, mut batch) = self.unsent.pop_first().expect("`next_payload` has found one");
         self.proposal_count += 1;
-        self.last_batch_size = (batch.payload.len().min(BATCH_TARGET_BYTES), batch.replies.len());
+        self.last_batch_size =
+            (batch.payload.len().min(BATCH_TARGET_BYTES), batch.pending_replies.len());
         let ticket = ProposalId { proposer_id: self.proposer_id, attempt: self.proposal_count };
-        let payload = Bytes::copy_of(batch.payload.with_id(ticket));
+        let payload = Bytes::copy_of(batch.payload.set_proposal_id(ticket));
         self.sent_bytes += payload.len();
         let sent =
             SentBatch { batch, lane, term, sent_at: now, index: None, untracked_by_raft: false };
@@ -199,9 +200,9 @@ impl CommandQueue {
     }
 
     /// Rejects the batch that [`Self::next_payload`] returned.
-    pub(super) fn reject_next(&mut self, reason: &Reason) {
+    pub(super) fn reject_next_unsent_batch(&mut self, reason: &Reason) {
         let next = self.unsent.first_key_value().map(|(&number, _)| number);
-        self.fail_queued(|batch| Some(batch.number) == next, reason);
+        self.fail_queued(|batch| Some(batch.sequence_number) == next, reason);
     }
 
     /// Fails a proposal that the leader denied and would deny again.
@@ -216,7 +217,7 @@ impl CommandQueue {
     /// Requeues a proposed batch that is known not to have been appended to any log.
     pub(super) fn requeue(&mut self, attempt: u64, held_until: Time) {
         if let Some(batch) = self.take_sent(attempt) {
-            self.unsent.insert(batch.number, batch);
+            self.unsent.insert(batch.sequence_number, batch);
             self.backoff_until = held_until;
         }
     }
@@ -226,30 +227,32 @@ impl CommandQueue {
     pub(super) fn requeue_older_terms(&mut self, lane: u16, term: Term) {
         let is_lost =
             |sent: &SentBatch| sent.lane == lane && sent.term < term && sent.index.is_none();
-        for attempt in self.attempts_where(is_lost) {
-            if attempt > self.pre_snapshot_attempt {
+        for attempt in self.matching_attempts(is_lost) {
+            if attempt > self.last_pre_snapshot_attempt {
                 self.requeue(attempt, Time(0));
             }
         }
         self.backoff_until = Time(0);
     }
 
-    /// Records that Raft has stopped tracking a proposed batch without rejecting it.
+    /// Records that Raft no longer tracks the proposal `attempt` and did not reject it, so its commands may execute.
     pub(super) fn mark_untracked_by_raft(&mut self, attempt: u64) {
         self.sent.entry(attempt).and_modify(|sent| sent.untracked_by_raft = true);
     }
 
     pub(super) fn snapshot_installed(&mut self) {
-        self.pre_snapshot_attempt = self.proposal_count;
+        self.last_pre_snapshot_attempt = self.proposal_count;
     }
 
-    /// Fails the proposed batches that an installed snapshot may include. `merged_index` returns a lane's applied
-    /// index. All committed entries must have been passed to [`Self::mark_committed`].
-    pub(super) fn fail_if_in_snapshot(&mut self, merged_index: impl Fn(u16) -> Index) {
+    /// Fails, with an unknown outcome, the proposals that a snapshot from another member may have applied.
+    /// `merged_index` gives each Raft log's applied index. Pass all committed entries to [`Self::mark_committed`]
+    /// first.
+    pub(super) fn fail_proposals_in_snapshot(&mut self, merged_index: impl Fn(u16) -> Index) {
         let is_gone = |sent: &SentBatch| {
             sent.index.map_or(sent.untracked_by_raft, |index| index <= merged_index(sent.lane))
         };
-        let gone = self.sent.range(..=self.pre_snapshot_attempt).filter(|(_, sent)| is_gone(sent));
+        let gone =
+            self.sent.range(..=self.last_pre_snapshot_attempt).filter(|(_, sent)| is_gone(sent));
         for attempt in gone.map(|(&attempt, _)| attempt).collect::<Vec<_>>() {
             self.fail_as_unknown(attempt, &Reason::SnapshotInstalled);
         }
@@ -257,22 +260,24 @@ impl CommandQueue {
 
     /// Records the index of a committed entry, if this server proposed it.
     pub(super) fn mark_committed(&mut self, index: Index, payload: &[u8]) {
-        let Some(attempt) = self.own_attempt_number(payload) else { return };
+        let Some(attempt) = self.attempt_if_own_proposal(payload) else { return };
         if let Some(sent) = self.sent.get_mut(&attempt) {
             sent.index = Some(index);
-            self.awaiting_final_order.extend(sent.batch.has_order_waiters.then_some(attempt));
+            self.committed_unordered_batches
+                .extend(sent.batch.has_order_waiters.then_some(attempt));
         }
     }
 
-    /// Answers the callers that wait only for their command's order to be final, which it is up to each lane's
-    /// `fixed_index`. Returns whether any were answered.
+    /// Answers the callers that wait only until their command's place in the execution order is final. In each Raft
+    /// log, that holds for the entries up to `fixed_index`. Returns whether any were answered.
     pub(super) fn answer_order_waiters(&mut self, fixed_index: impl Fn(u16) -> Index) -> bool {
         let mut has_answered = false;
-        self.awaiting_final_order.retain(|attempt| {
+        self.committed_unordered_batches.retain(|attempt| {
             let Some(sent) = self.sent.get_mut(attempt) else { return false };
             let is_fixed = sent.index.is_some_and(|index| index <= fixed_index(sent.lane));
             if is_fixed {
-                sent.batch.replies.iter_mut().for_each(PendingReply::answer_order_waiter);
+                let replies = sent.batch.pending_replies.iter_mut();
+                replies.for_each(PendingReply::answer_order_waiter);
                 has_answered = true;
             }
             !is_fixed
@@ -282,16 +287,16 @@ impl CommandQueue {
 
     /// Takes the pending responses for an entry that is being applied. Empty for another member's entry.
     pub(super) fn take_replies(&mut self, now: Time, payload: &[u8]) -> Vec<PendingReply> {
-        let Some(attempt) = self.own_attempt_number(payload) else { return Vec::new() };
+        let Some(attempt) = self.attempt_if_own_proposal(payload) else { return Vec::new() };
         if let Some(sent) = self.sent.get(&attempt) {
-            self.batch_delay.record_answers(now, sent.sent_at, sent.batch.replies.len());
+            self.batch_delay.record_answers(now, sent.sent_at, sent.batch.pending_replies.len());
         }
         let batch = self.take_sent(attempt);
         batch.map_or_else(Vec::new, |batch| self.release_batch(batch))
     }
 
     /// Extends the deadlines of committed batches to `until`, because they only wait for a busy state machine.
-    pub(super) fn extend_deadlines(&mut self, now: Time, until: Time) {
+    pub(super) fn extend_committed_deadlines(&mut self, now: Time, until: Time) {
         if now >= self.next_expiry_at {
             for sent in self.sent.values_mut().filter(|sent| sent.index.is_some()) {
                 sent.batch.deadline = sent.batch.deadline.max(until);
@@ -326,7 +331,7 @@ impl CommandQueue {
         self.fail_queued(|batch| batch.payload.holds_commands(), reason);
     }
 
-    fn fail_queued(&mut self, predicate: impl Fn(&Batch) -> bool, reason: &Reason) {
+    fn fail_queued(&mut self, predicate: impl Fn(&CommandBatch) -> bool, reason: &Reason) {
         for (_, batch) in self.unsent.extract_if(.., |_, it| predicate(it)).collect::<Vec<_>>() {
             for reply in self.release_batch(batch) {
                 reply.fail(Error::Rejected(reason.clone()));
@@ -335,7 +340,7 @@ impl CommandQueue {
     }
 
     fn fail_sent(&mut self, predicate: impl Fn(&SentBatch) -> bool, reason: &Reason) {
-        for attempt in self.attempts_where(predicate) {
+        for attempt in self.matching_attempts(predicate) {
             self.fail_as_unknown(attempt, reason);
         }
     }
@@ -347,30 +352,30 @@ impl CommandQueue {
         }
     }
 
-    fn attempts_where(&self, predicate: impl Fn(&SentBatch) -> bool) -> Vec<u64> {
+    fn matching_attempts(&self, predicate: impl Fn(&SentBatch) -> bool) -> Vec<u64> {
         self.sent.iter().filter(|(_, sent)| predicate(sent)).map(|(&attempt, _)| attempt).collect()
     }
 
-    fn own_attempt_number(&self, payload: &[u8]) -> Option<u64> {
+    fn attempt_if_own_proposal(&self, payload: &[u8]) -> Option<u64> {
         let ProposalId { proposer_id, attempt } = ProposalId::from_payload(payload)?;
         (proposer_id == self.proposer_id).then_some(attempt)
     }
 
-    fn take_sent(&mut self, attempt: u64) -> Option<Batch> {
+    fn take_sent(&mut self, attempt: u64) -> Option<CommandBatch> {
         let SentBatch { batch, .. } = self.sent.remove(&attempt)?;
         self.sent_bytes -= batch.payload.len();
         Some(batch)
     }
 
-    fn release_batch(&mut self, batch: Batch) -> Vec<PendingReply> {
+    fn release_batch(&mut self, batch: CommandBatch) -> Vec<PendingReply> {
         self.bytes -= batch.memory_cost();
-        batch.replies
+        batch.pending_replies
     }
 }
 
-impl Batch {
+impl CommandBatch {
     fn memory_cost(&self) -> usize {
-        self.payload.len() + self.replies.len() * REQUEST_OVERHEAD_BYTES
+        self.payload.len() + self.pending_replies.len() * REQUEST_OVERHEAD_BYTES
     }
 }
 
@@ -385,7 +390,7 @@ impl PendingReply {
 
     pub(super) fn fail(self, error: Error) {
         match self {
-            Self::Output(done) => done.send(Err(error)),
+            Self::AwaitsOutput(done) => done.send(Err(error)),
             Self::WhenOrdered(done) | Self::MembershipChange(done) => done(Err(error)),
             Self::Answered => {}
         }

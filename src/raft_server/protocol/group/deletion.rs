@@ -28,29 +28,33 @@ impl Deletion {
         report: JobResult,
     ) -> Result<(), Reason> {
         match report {
-            JobResult::Load(Ok(Some((snapshot, logs)))) => {
+            JobResult::LoadGroup(Ok(Some((snapshot, logs)))) => {
                 let tombstone = tombstone_of(snapshot.header, logs);
-                let (founders, roster) = (&tombstone.founding.config.members, &tombstone.roster);
-                let could_found =
-                    roster.is_imported() || founders.voters.contains_key(&context.node());
+                let SnapshotHeader { founding_record, roster, .. } = &tombstone;
+                let founders = &founding_record.config.members;
+                let could_found = roster.is_from_imported_state()
+                    || founders.voters.contains_key(&context.node());
                 self.keeps_tombstone &=
                     could_found && roster.voters_not_in(founders).next().is_some();
                 work.save_empty_snapshot(context, tombstone);
                 return Ok(());
             }
             // Continue if the data is missing or unreadable, because deletion is the way to recover from corruption.
-            JobResult::Load(
+            JobResult::LoadGroup(
                 Ok(None)
                 | Err(Reason::Unreadable(_) | Reason::Storage(StorageError::Damaged { .. })),
             ) => self.keeps_tombstone = false,
-            JobResult::Save(Ok(_)) => {}
+            JobResult::SaveSnapshot(Ok(_)) => {}
             // Deletion must also work on a full disk, so continue without a tombstone.
-            JobResult::Save(Err(_)) if context.journal.is_disk_full() && !self.keeps_tombstone => {}
-            JobResult::Load(Err(reason)) | JobResult::Save(Err(reason)) => return Err(reason),
+            JobResult::SaveSnapshot(Err(_))
+                if context.journal.is_disk_full() && !self.keeps_tombstone => {}
+            JobResult::LoadGroup(Err(reason)) | JobResult::SaveSnapshot(Err(reason)) => {
+                return Err(reason);
+            }
             JobResult::RemoveSnapshot(removed) => return removed.and(Err(Reason::Stopped)),
             _ => unreachable!("a deletion has no other jobs"),
         }
-        work.remove_logs(context, LANES_MAX);
+        work.stage_raft_log_removal(context, LANES_MAX);
         work.flush_log(context);
         Ok(())
     }
@@ -63,7 +67,7 @@ impl Deletion {
         if self.keeps_tombstone {
             return Err(Reason::Stopped);
         }
-        work.begin_job(context, |_| Job::RemoveSnapshot);
+        work.start_io_job(context, |_| Job::RemoveSnapshot);
         Ok(())
     }
 }
@@ -74,7 +78,7 @@ fn tombstone_of(mut header: SnapshotHeader, logs: Vec<StoredLog>) -> SnapshotHea
     let entries = unapplied_entries(&header, logs);
     for change in entries.iter().filter_map(|it| Payload::decode_change(&it.payload)) {
         // Ignore errors, because an invalid change leaves the membership unchanged.
-        _ = header.roster.apply(&change, header.founding.config.lanes, |_| false);
+        _ = header.roster.apply(&change, header.founding_record.config.lanes, |_| false);
     }
     header
 }

@@ -22,14 +22,17 @@ impl Replica {
             && let Some(export) = self.snapshots.pending_exports.pop()
         {
             let header = self.snapshot_header();
-            let applied_count = header.state_command_count();
+            let applied_command_count = header.applied_command_count();
             let mut log_time =
                 header.cut.lanes.values().map(|point| point.timestamp).max().unwrap_or_default();
-            let mut unapplied_entries = self.commands_after(applied_count, &mut log_time)?;
+            let mut unapplied_entries =
+                self.commands_after(applied_command_count, &mut log_time)?;
             unapplied_entries.retain(|_| export.includes_unapplied);
-            let front = ExportPreamble { applied_count, log_time, unapplied_entries }.into_parts();
+            let front =
+                ExportPreamble { applied_command_count, log_time, unapplied_entries }.into_parts();
             let records = self.machine.snapshot(context.new_snapshot_id());
-            work.begin_job(context, |wanted| Job::Export(export, front, records, wanted));
+            let job = |wanted| Job::Export(export, front, records, wanted);
+            work.start_io_job(context, job);
         }
         Ok(())
     }

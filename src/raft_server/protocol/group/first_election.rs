@@ -12,9 +12,8 @@ use crate::protocol::context::Context;
 use crate::protocol::deadline::NEVER;
 
 impl Lane {
-    /// Marks the sender, an initial member, as ready to vote if `message` says so. It says so only once that state is
-    /// durable.
-    pub(super) fn record_ready_founder(&mut self, message: &Message) {
+    /// Stops waiting for a founding member if its `message` says that it can vote, which it says only once that is durable.
+    pub(super) fn mark_founder_ready(&mut self, message: &Message) {
         if matches!(message.body, MessageBody::SurveyResponse { standing, .. } if standing.certain)
         {
             self.unready_founders.retain(|&node| node != message.from);
@@ -22,24 +21,24 @@ impl Lane {
     }
 
     /// Allows or forbids Raft to start an election.
-    pub(super) fn update_campaign_ban(&mut self) {
+    pub(super) fn update_campaign_bar(&mut self) {
         let awaits_founders = self.raft.term() == Term::ZERO && !self.unready_founders.is_empty();
         self.raft.bar(self.is_stopping || awaits_founders);
     }
 
-    /// Periodically announces that this founder can vote, because others may have missed the message or restarted.
+    /// Periodically tells the other initial members that this one can vote, in case they missed that or restarted.
     ///
-    /// A founder that lost its disk after another lane had started announces too, because only a leader can repair it.
-    /// Raft itself ignores these unsolicited responses.
-    pub(super) fn announce_ready(&mut self, context: &Context) {
-        if self.next_ready_announcement() <= context.now {
-            self.announce_ready_at = context.now + Micros(2 * context.heartbeat_interval.0);
+    /// A member that lost its disk after another of the group's logs had started does so too, because it cannot be
+    /// repaired until a leader is elected. The message is an unsolicited response, which Raft itself ignores.
+    pub(super) fn announce_ready_to_vote(&mut self, context: &Context) {
+        if self.next_ready_to_vote_announcement() <= context.now {
+            self.announce_ready_to_vote_at = context.now + Micros(2 * context.heartbeat_interval.0);
             self.raft.tell_certain(&mut self.output);
         }
     }
 
-    pub(super) fn next_ready_announcement(&self) -> Time {
+    pub(super) fn next_ready_to_vote_announcement(&self) -> Time {
         let is_ready = self.raft.term() == Term::ZERO && self.raft.doubt() != Some(Doubt::Blank);
-        if is_ready { self.announce_ready_at } else { NEVER }
+        if is_ready { self.announce_ready_to_vote_at } else { NEVER }
     }
 }

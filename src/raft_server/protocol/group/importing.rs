@@ -19,7 +19,7 @@ use crate::parts::Record;
 use crate::protocol::context::Context;
 use crate::protocol::export::{ExportPreamble, ImportRequest};
 use crate::protocol::jobs::{Job, JobResult};
-use crate::protocol::roster::{FoundingRecord, IMPORT_GENERATION, Roster};
+use crate::protocol::roster::{FoundingRecord, IMPORTED_ROSTER_VERSION, Roster};
 use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 const SNAPSHOT_INDEX: Index = Index(1);
@@ -37,16 +37,18 @@ impl Importer {
         check_founder(context, &members)?;
         let alone = Members::new([(context.node(), &context.config.address)]);
         let config = InitialConfig { members: alone, lanes };
-        let founding = FoundingRecord { unique_id: context.random.u64(..), config };
-        let roster = Roster { generation: IMPORT_GENERATION, members, ..founding.first_roster() };
-        let ExportPreamble { applied_count: commands, log_time, .. } = import.preamble;
-        let mut cut = Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding.log_ids(import.group)) };
+        let founding_record = FoundingRecord { unique_id: context.random.u64(..), config };
+        let initial = founding_record.first_roster();
+        let roster = Roster { version: IMPORTED_ROSTER_VERSION, members, ..initial };
+        let ExportPreamble { applied_command_count: command_count, log_time, .. } = import.preamble;
+        let mut cut =
+            Cut { index: SNAPSHOT_INDEX, ..Cut::first(founding_record.raft_log_ids(import.group)) };
         let (index, term) = (SNAPSHOT_INDEX, SNAPSHOT_TERM);
         for point in cut.lanes.values_mut() {
             *point = Point { index, term, timestamp: log_time, ..Point::default() };
         }
-        let header =
-            SnapshotHeader { founding, roster, commands, cut, body_kind: SnapshotBodyKind::PLAIN };
+        let body_kind = SnapshotBodyKind::PLAIN;
+        let header = SnapshotHeader { founding_record, roster, command_count, cut, body_kind };
         Ok(Self { header, request: Some(import) })
     }
 
@@ -58,14 +60,14 @@ impl Importer {
         report: JobResult,
     ) -> Result<(), Reason> {
         let stored = match report {
-            JobResult::Load(loaded) => loaded?.map(|(snapshot, _)| snapshot),
-            JobResult::Save(saved) => Some(saved?),
+            JobResult::LoadGroup(loaded) => loaded?.map(|(snapshot, _)| snapshot),
+            JobResult::SaveSnapshot(saved) => Some(saved?),
             _ => unreachable!("an import has no other jobs"),
         };
         let import = self.request.as_ref().ok_or(Reason::Stopped)?;
         match stored.map(|snapshot| snapshot.header.body_kind) {
             None => {
-                let roster = self.header.founding.first_roster();
+                let roster = self.header.founding_record.first_roster();
                 let body_kind = SnapshotBodyKind::Tombstone;
                 let tombstone = SnapshotHeader { roster, body_kind, ..self.header.clone() };
                 work.save_empty_snapshot(context, tombstone);
@@ -77,13 +79,13 @@ impl Importer {
     }
 
     fn write_logs(&self, context: &mut Context, work: &mut Backlog, preamble: &ExportPreamble) {
-        for log in self.header.founding.log_ids(work.id) {
-            context.journal.begin_log(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
+        for log in self.header.founding_record.raft_log_ids(work.id) {
+            context.journal.stage_log_reset(log, SNAPSHOT_TERM, SNAPSHOT_INDEX, None);
         }
         let (mut index, mut timestamp) = (SNAPSHOT_INDEX, preamble.log_time);
         for (time, payload) in &preamble.unapplied_entries {
             let (time, payload) = (*time, Bytes::copy_of(payload));
-            // Force increasing timestamps, because entries from two lanes of the old group may have had equal ones.
+            // Make the timestamps strictly increase, because those of the exported group's several logs can tie.
             (index, timestamp) = (index.next(), time.max(WallTime(timestamp.0.saturating_add(1))));
             let entry =
                 Entry { term: SNAPSHOT_TERM, index, timestamp, kind: EntryKind::Command, payload };
@@ -92,8 +94,8 @@ impl Importer {
         work.flush_log(context);
     }
 
-    pub(super) fn after_logs_written(&mut self, context: &mut Context, work: &mut Backlog) {
+    pub(super) fn start_snapshot_import(&mut self, context: &mut Context, work: &mut Backlog) {
         let chunks = self.request.take().expect("the logs are written once").chunks;
-        work.begin_job(context, |_| Job::Import(Box::new(self.header.clone()), chunks));
+        work.start_io_job(context, |_| Job::ImportSnapshot(Box::new(self.header.clone()), chunks));
     }
 }

@@ -1,6 +1,6 @@
 //! One Raft log of a group, and its initialization from storage.
 
-use sunstar_base::{GroupId, Index, NodeId, Term, Time, WallTime};
+use sunstar_base::{Bytes, GroupId, Index, NodeId, Term, Time, WallTime};
 use sunstar_merge::{self as merge, Content, Point};
 use sunstar_raft::{
     Configuration, Entry, EntryKind, Input, Output, Raft, RaftConfig, RoleKind, SnapshotMeta,
@@ -12,7 +12,7 @@ use crate::api::status::LaneStatus;
 use crate::parts::{Record, StorageError, StoredLog};
 use crate::protocol::context::Context;
 use crate::protocol::payload::Payload;
-use crate::protocol::roster::{FoundingRecord, MEMBER_INCARNATION};
+use crate::protocol::roster::{FoundingRecord, PLACEHOLDER_INCARNATION};
 use crate::protocol::snapshot::SnapshotHeader;
 
 pub(super) struct Lane {
@@ -24,8 +24,8 @@ pub(super) struct Lane {
     pub spilled_entries: SpilledEntries,
     /// The term of the last entry that Raft handed out as committed.
     pub committed_term: Term,
-    /// The lane's Raft configuration as of its last entry in the merged order of all lanes.
-    pub merged_config: Configuration,
+    /// This log's Raft configuration, counting only the entries already merged with those of the group's other logs.
+    pub config_at_last_merged_entry: Configuration,
     /// An upper bound on the index of the last membership or leader change, ignoring entries still in `output`.
     pub last_member_change: Index,
     /// The last term in which this server knew the lane's leader. Used to count leader changes.
@@ -33,8 +33,9 @@ pub(super) struct Lane {
     pub leader_changes: u64,
     /// The earliest time at which this leader may transfer leadership to a better node.
     pub leader_transfer_at: Time,
-    /// The timestamp that other lanes' entries wait for this lane to reach, and when to remind its leader of that.
-    pub advance_reminder: Option<(WallTime, Time)>,
+    /// A group's logs are merged by timestamp, so an idle one holds up the others. This is the timestamp that this log
+    /// must reach, and when to remind its leader of that.
+    pub timestamp_advance_reminder: Option<(WallTime, Time)>,
     /// Whether this server is stopping, and so starts no election.
     pub is_stopping: bool,
     /// Whether this stopping server has started a leadership transfer.
@@ -44,7 +45,7 @@ pub(super) struct Lane {
     /// The founding voters that have not announced readiness. Used only before the first election.
     pub unready_founders: Vec<NodeId>,
     /// When this server next announces its readiness to vote. Used only before the first election.
-    pub announce_ready_at: Time,
+    pub announce_ready_to_vote_at: Time,
 }
 
 impl Lane {
@@ -55,7 +56,7 @@ impl Lane {
         stored: StoredLog,
     ) -> Result<Self, StorageError> {
         let number = u16::try_from(log.lane()).expect("a lane's number fits its bits");
-        let snapshot = snapshot_meta(&header.founding, &header.cut.lanes[&log]);
+        let snapshot = snapshot_meta(&header.founding_record, &header.cut.lanes[&log]);
         let StoredLog { hard_state, doubt, reset, entries } = stored;
         let start = entries.first().map_or(reset, |first| first.index.previous());
         if start > snapshot.index {
@@ -69,19 +70,21 @@ impl Lane {
             if entries.is_empty() { Record::Reset { index, term } } else { Record::Trim(index) };
         context.journal.stage(log, record);
         let config = RaftConfig {
-            incarnation: Some(MEMBER_INCARNATION),
+            incarnation: Some(PLACEHOLDER_INCARNATION),
             seed: context.random.u64(..),
             election_timeout: context.election_timeout,
             heartbeat_interval: context.heartbeat_interval,
             preferred_leader: Some(header.roster.preferred_leader(log.base(), number)),
             shared_detector: true,
             lease: context.config.lease,
-            // With several lanes, every member waits for the commits of lanes that others lead.
+            // A group with several Raft logs (lanes) applies entries only as all logs commit, so followers count
+            // acknowledgements too, to learn of commits sooner.
             counts_everywhere: header.cut.lanes.len() > 1,
             ..RaftConfig::new(log, context.node())
         };
-        let (committed_term, merged_config) = (snapshot.term, snapshot.configuration.clone());
-        let founders = header.founding.config.members.voters.keys().copied();
+        let (committed_term, config_at_last_merged_entry) =
+            (snapshot.term, snapshot.configuration.clone());
+        let founders = header.founding_record.config.members.voters.keys().copied();
         let last_member_change = entries.iter().rfind(|entry| is_membership_change(entry));
         let last_member_change = last_member_change.map_or(Index::ZERO, |entry| entry.index);
         let stored = Stored { hard_state, snapshot, entries, doubt };
@@ -92,46 +95,51 @@ impl Lane {
             output: Output::default(),
             spilled_entries: SpilledEntries::default(),
             committed_term,
-            merged_config,
+            config_at_last_merged_entry,
             last_member_change,
             last_leader_term: Term::ZERO,
             leader_changes: 0,
             leader_transfer_at: context.now,
-            advance_reminder: None,
+            timestamp_advance_reminder: None,
             is_stopping: false,
             began_handover: false,
             earliest_tick_at: context.now,
             unready_founders: founders.filter(|&node| node != context.node()).collect(),
-            announce_ready_at: context.now,
+            announce_ready_to_vote_at: context.now,
         })
     }
 
-    pub(super) fn step(&mut self, context: &Context, input: Input) {
+    pub(super) fn step_raft(&mut self, context: &Context, input: Input) {
         if let Input::Message(message) = &input {
-            self.record_ready_founder(message);
+            self.mark_founder_ready(message);
         }
-        self.update_campaign_ban();
+        self.update_campaign_bar();
         self.raft.step(context.now, input, &mut self.output);
         if self.raft.term() > self.last_leader_term && self.raft.leader().is_some() {
             self.last_leader_term = self.raft.term();
             self.leader_changes += 1;
         }
-        // Recheck whether this member may campaign: the input may have started the first term, and Raft sets no timer
-        // while elections are forbidden.
-        self.update_campaign_ban();
+        // The input may have started the first term, and so allowed this member to campaign. Check that now: while
+        // campaigning is forbidden, Raft sets no timer that would trigger a later check.
+        self.update_campaign_bar();
     }
 
     pub(super) fn is_leader(&self) -> bool {
         self.raft.role() == RoleKind::Leader
     }
 
-    /// Whether this server can append to the lane itself.
+    /// Proposes an entry without commands, to advance the log's timestamp. Returns whether Raft accepted it.
+    pub(super) fn propose_empty(&mut self, now: Time, timestamp: WallTime) -> bool {
+        self.raft.propose(now, timestamp, Bytes::new(), &mut self.output).is_ok()
+    }
+
+    /// Whether this server leads this Raft log (lane) and is not transferring leadership, so that it can append.
     pub(super) fn takes_proposals(&self) -> bool {
         self.is_leader() && self.raft.transfer_target().is_none()
     }
 
-    /// Whether this server can forward proposals to a leader. Raft tracks no proposals of a joiner whose log does not
-    /// yet contain its own admission.
+    /// Whether this server can forward proposals to a leader. A joining server cannot until its log has the
+    /// configuration that adds it, because Raft does not track a non-member's proposals.
     pub(super) fn forwards_proposals(&self) -> bool {
         let is_member = self.raft.configuration().is_member(self.raft.config().node);
         self.raft.leader().is_some() && !self.is_leader() && is_member
@@ -175,8 +183,7 @@ pub(super) fn to_merge_entry(entry: Entry) -> merge::Entry {
 /// that lacks the snapshot's last entry is stale and is discarded.
 pub(super) fn entries_after(snapshot: &SnapshotMeta, mut entries: Vec<Entry>) -> Vec<Entry> {
     let covered = entries.partition_point(|entry| entry.index <= snapshot.index);
-    let follows = entries[..covered]
-        .last()
-        .is_none_or(|last| (last.index, last.term) == (snapshot.index, snapshot.term));
+    let last = entries[..covered].last();
+    let follows = last.is_none_or(|it| (it.index, it.term) == (snapshot.index, snapshot.term));
     if follows { entries.split_off(covered) } else { Vec::new() }
 }

@@ -11,7 +11,7 @@ use super::replica::Replica;
 use crate::protocol::context::Context;
 
 /// The most entries by which the preferred leader may lag and still take over. Proposals wait while it catches up.
-const HANDOVER_LAG_MAX: u64 = 64;
+const TRANSFER_LAG_ENTRIES_MAX: u64 = 64;
 
 impl Replica {
     pub(super) fn move_leader(&mut self, context: &Context, at: usize) {
@@ -21,7 +21,8 @@ impl Replica {
             lane.began_handover |=
                 lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
         } else if context.now >= lane.leader_transfer_at {
-            let is_ready = lane.raft.lag(successor).is_some_and(|lag| lag <= HANDOVER_LAG_MAX);
+            let is_ready =
+                lane.raft.lag(successor).is_some_and(|lag| lag <= TRANSFER_LAG_ENTRIES_MAX);
             let has_begun =
                 is_ready && lane.raft.transfer(context.now, successor, &mut lane.output).is_ok();
             // Back off for a long time, because a failed transfer blocks proposals for an election timeout.
@@ -33,13 +34,16 @@ impl Replica {
         }
     }
 
-    pub(super) fn handover_deadlines(&self, context: &Context) -> impl Iterator<Item = Time> {
+    pub(super) fn leader_transfer_deadlines(
+        &self,
+        context: &Context,
+    ) -> impl Iterator<Item = Time> {
         let is_due =
             move |lane: &&Lane| !lane.is_stopping && self.transfer_target(context, lane).is_some();
         self.lanes.iter().filter(is_due).map(|lane| lane.leader_transfer_at)
     }
 
-    /// Returns the node to which this server should transfer the lane's leadership, if any.
+    /// Returns the node to which this server should transfer its leadership of `lane`, one of the group's Raft logs.
     fn transfer_target(&self, context: &Context, lane: &Lane) -> Option<NodeId> {
         if !lane.takes_proposals() {
             return None;
@@ -53,8 +57,8 @@ impl Replica {
             let any_reachable = || lane.raft.successor(|node| self.can_reach(context, node));
             return lane.raft.successor(is_eligible).or_else(any_reachable);
         }
-        // Transfer no leadership before this term's first commit, which schedules the transfer (`leader_transfer_at`), because
-        // the preferred leader may be shutting down.
+        // The preferred leader may be shutting down, so do not hand leadership straight back. Wait for this term's
+        // first commit, which starts the delay in `leader_transfer_at`.
         if lane.committed_term != lane.raft.term() {
             return None;
         }
@@ -67,8 +71,8 @@ impl Replica {
             || context.journal.is_disk_slow()
             || self.is_sync_overdue(context)
         {
-            // A stalled disk cannot store a vote. If the other voters lack a majority, keep leading so that reads still
-            // work.
+            // With its disk stalled, this server cannot vote for a successor. If the others cannot elect one without
+            // it, keep leading, so that at least reads still work.
             let voters = &lane.raft.configuration().voters;
             let can_elect =
                 2 * voters.iter().filter(|&&node| may_lead(node)).count() > voters.len();
@@ -91,15 +95,15 @@ impl Replica {
         preferred.or_else(|| links.better_leader(own, may_lead))
     }
 
-    /// Starts a graceful stop: the lanes transfer leadership and start no elections.
+    /// Starts a graceful stop: in each of the group's Raft logs, this server gives up leadership and stops campaigning.
     pub(super) fn begin_stop(&mut self) {
         for lane in &mut self.lanes {
             lane.is_stopping = true;
-            lane.update_campaign_ban();
+            lane.update_campaign_bar();
         }
     }
 
-    /// Whether each lane whose leadership was transferred has a new leader. The election may need this member's vote.
+    /// Whether each Raft log that this member handed over has a new leader. Until then, its vote may be needed.
     pub(super) fn is_handover_complete(&self) -> bool {
         let has_successor = |lane: &Lane| lane.raft.leader().is_some() && !lane.is_leader();
         self.lanes.iter().filter(|lane| lane.began_handover).all(has_successor)

@@ -1,7 +1,7 @@
-//! Keeps the log for members that catch up by a snapshot, so that each needs only one.
+//! Keeps the log entries that a member needs after the snapshot it is fetching, so that it needs no second snapshot.
 //!
-//! The member reports its fetch progress to all lanes' leaders. Afterwards they keep the log as long as its lag
-//! shrinks. They discard that log once a new snapshot would be far cheaper.
+//! The member reports its fetch progress to the leader of each Raft log. After the fetch, they keep the entries as long
+//! as the member's lag shrinks. They discard them once a new snapshot would be far cheaper.
 
 use sunstar_base::{Index, NodeId};
 
@@ -11,13 +11,13 @@ use super::state::transfers::{IDLE_ELECTION_TIMEOUTS_MAX, LaggingMember};
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 
-/// The log kept for a lagging member is at most this multiple of `log_bytes` plus the snapshot size, or
+/// The log kept for a lagging member is limited to this ratio × (`log_bytes` + snapshot size), or to
 /// `RETAINED_LOG_BYTES_MIN` if that is more.
 const RETAINED_LOG_RATIO: u64 = 4;
 const RETAINED_LOG_BYTES_MIN: u64 = 64 << 20;
 
 impl Replica {
-    /// Records that a member has fetched `chunks` chunks of a snapshot and is still active.
+    /// Records that a member has fetched `fetched_chunks` chunks of a snapshot and is still active.
     pub(super) fn record_fetch_progress(
         &mut self,
         context: &Context,
@@ -51,7 +51,8 @@ impl Replica {
         context: &Context,
         Lane { log, raft, spilled_entries, .. }: &Lane,
     ) -> Option<Index> {
-        // Cap the retained log for an on-disk machine, because its snapshot may be far larger than memory.
+        // The log kept for a lagging member may grow in proportion to the snapshot's size. An on-disk state machine's
+        // snapshot may be far larger than memory, so it also gets a fixed cap.
         let lane_share = context.config.catch_up_bytes_max / self.lanes.len() as u64;
         let limit = self.machine.stored().map_or(u64::MAX, |_| lane_share);
         let is_worth_it = |member: &LaggingMember| {
@@ -63,10 +64,10 @@ impl Replica {
                 <= most.max(RETAINED_LOG_BYTES_MIN).min(limit)
         };
         let needed = |node| {
-            let sent =
-                self.snapshots.outgoing.get(&node).map(|it| it.lane_positions.lanes[log].index);
+            let outgoing = self.snapshots.outgoing.get(&node);
+            let sent = outgoing.map(|it| it.lane_positions.lanes[log].index);
             let has = raft.match_index(node)?.max(sent.unwrap_or_default());
-            // Keep the member's last entry too, because the next append needs its term.
+            // Also keep the last entry that the follower has, because the next append must name that entry's term.
             Some(Index(has.0.saturating_sub(1)))
         };
         let retained = self.snapshots.lagging_members.iter().filter(|it| is_worth_it(it.1));

@@ -19,7 +19,7 @@ use super::commands::PendingReply;
 use super::lane::Lane;
 use super::pending_work::Backlog;
 use super::replica::Replica;
-use super::state::membership::ChangeWaiter;
+use super::state::membership::MembershipChangeWaiter;
 use crate::api::error::{Error, Reason};
 use crate::api::members::Members;
 use crate::protocol::context::Context;
@@ -29,7 +29,7 @@ use crate::protocol::payload::PayloadBuf;
 use crate::protocol::roster::{MembershipChange, Roster, raft_config};
 
 /// The interval between Raft ticks on a server that was removed from its group, in election timeouts.
-const TIMEOUTS_PER_REMOVED_TICK: u64 = 60;
+const REMOVED_SERVER_TICK_FACTOR: u64 = 60;
 
 impl Replica {
     pub(super) fn apply_change(
@@ -38,9 +38,10 @@ impl Replica {
         change: MembershipChange,
         reply: Option<PendingReply>,
     ) -> Result<(), Reason> {
-        let is_in_a_lane = |node| self.lanes.iter().any(|lane| lane.merged_config.is_member(node));
-        self.steering.was_ever_member |= self.roster.has_member(context.node());
-        let result = self.roster.apply(&change, self.charter.config.lanes, is_in_a_lane);
+        let is_in_a_lane =
+            |node| self.lanes.iter().any(|lane| lane.config_at_last_merged_entry.is_member(node));
+        self.membership_state.was_ever_member |= self.roster.has_member(context.node());
+        let result = self.roster.apply(&change, self.founding_record.config.lanes, is_in_a_lane);
         self.roster_changed(context);
         let deadline = match change {
             MembershipChange::SetLeader(lane, _) if result.is_ok() => {
@@ -49,13 +50,15 @@ impl Replica {
             }
             _ => NEVER,
         };
-        if let Some(PendingReply::MembershipChange(done)) = reply {
-            let generation = self.roster.generation;
+        if let Some(PendingReply::MembershipChange(on_done)) = reply {
             match &result {
-                Ok(_) => {
-                    self.steering.waiters.push(ChangeWaiter { change, generation, deadline, done });
-                }
-                Err(error) => done(Err(error.clone().into())),
+                Ok(_) => self.membership_state.waiters.push(MembershipChangeWaiter {
+                    change,
+                    awaited_roster_version: self.roster.version,
+                    deadline,
+                    on_done,
+                }),
+                Err(error) => on_done(Err(error.clone().into())),
             }
         }
         let Ok(Some(seen)) = result else { return Ok(()) };
@@ -63,12 +66,11 @@ impl Replica {
     }
 
     pub(super) fn roster_changed(&mut self, context: &mut Context) {
-        self.steering.request_recheck();
-        self.steering
-            .peer_group_info
-            .take_if(|info| info.roster.generation < self.roster.generation);
-        for (node, address) in self.newest_membership().addresses() {
-            context.peers.register(context.now, node, address);
+        self.membership_state.request_recheck();
+        let peer_info = &mut self.membership_state.group_info_from_peer;
+        peer_info.take_if(|info| info.roster.version < self.roster.version);
+        for (node, address) in self.newest_roster().addresses() {
+            context.peers.register_address(context.now, node, address);
         }
         for lane in &mut self.lanes {
             lane.raft
@@ -76,21 +78,22 @@ impl Replica {
         }
     }
 
-    pub(super) fn newest_membership(&self) -> &Roster {
-        self.steering.peer_group_info.as_ref().map_or(&self.roster, |info| &info.roster)
+    pub(super) fn newest_roster(&self) -> &Roster {
+        let peer_info = self.membership_state.group_info_from_peer.as_ref();
+        peer_info.map_or(&self.roster, |info| &info.roster)
     }
 
-    /// Whether every lane has exactly the requested voters, and replicates to all requested members.
-    pub(super) fn members_converged(&self) -> bool {
+    /// Whether each of the group's Raft logs has exactly the requested voters, and includes all requested learners.
+    pub(super) fn has_membership_converged(&self) -> bool {
         let Members { voters, learners } = &self.roster.members;
-        let has_members = |Lane { merged_config, .. }: &Lane| {
-            merged_config.voters.iter().eq(voters.keys())
-                && learners.keys().all(|&node| merged_config.is_member(node))
-                && !merged_config.is_joint()
-                && !merged_config.is_staged()
+        let has_members = |Lane { config_at_last_merged_entry, .. }: &Lane| {
+            config_at_last_merged_entry.voters.iter().eq(voters.keys())
+                && learners.keys().all(|&node| config_at_last_merged_entry.is_member(node))
+                && !config_at_last_merged_entry.is_joint()
+                && !config_at_last_merged_entry.is_staged()
         };
-        self.steering.peer_saw_convergence()
-            || self.newest_membership().generation == self.roster.generation
+        self.membership_state.peer_reports_convergence()
+            || self.newest_roster().version == self.roster.version
                 && self.lanes.iter().all(has_members)
     }
 
@@ -103,51 +106,53 @@ impl Replica {
 
     pub(super) fn reconcile_members(&mut self, context: &mut Context, work: &mut Backlog) {
         let own = context.node();
-        if !self.steering.has_converged {
-            self.steering.has_converged = self.change_members(context);
-            self.steering.was_ever_member |= self.roster.has_member(own);
+        if !self.membership_state.has_converged {
+            self.membership_state.has_converged = self.change_members(context);
+            self.membership_state.was_ever_member |= self.roster.has_member(own);
             // Being absent from the membership does not prove removal, because a later log entry may add this host again.
             let votes = self.lanes.iter().any(|lane| lane.raft.configuration().is_voter(own));
-            let is_certain =
-                self.steering.peer_saw_convergence() || self.steering.was_ever_member && !votes;
-            self.steering.is_removed =
-                is_certain && !self.newest_membership().has_member(own) && self.members_converged();
+            let is_certain = self.membership_state.peer_reports_convergence()
+                || self.membership_state.was_ever_member && !votes;
+            self.membership_state.is_removed = is_certain
+                && !self.newest_roster().has_member(own)
+                && self.has_membership_converged();
         }
-        if self.steering.is_removed {
+        if self.membership_state.is_removed {
             work.commands.reject_queued(&Reason::NotAMember);
             work.reads.fail_all(&Reason::NotAMember);
         }
         (0..self.lanes.len()).for_each(|at| self.move_leader(context, at));
         self.answer_change_waiters(context);
-        if context.now >= self.steering.next_query_at && self.needs_group_info(own) {
-            (self.steering.next_query_at, self.steering.suspects_removal) =
+        if context.now >= self.membership_state.next_query_at && self.needs_group_info(own) {
+            (self.membership_state.next_query_at, self.membership_state.suspects_removal) =
                 (context.after_election_timeouts(1), false);
-            for (node, _) in self.newest_membership().members.all().filter(|&(node, _)| node != own)
-            {
-                context.outbox.send(node, self.id, &HostMsg::Discover { join: false });
+            let query = HostMsg::Discover { wants_to_join: false };
+            for (node, _) in self.newest_roster().members.all().filter(|&(node, _)| node != own) {
+                context.outbox.send(node, self.id, &query);
             }
             let is_new = |&hint: &_| {
                 hint != &context.config.address && context.peers.addresses().all(|it| it != hint)
             };
             for hint in self.address_hints.iter().filter(is_new) {
-                context.outbox.send_to_address(hint, self.id, &HostMsg::Discover { join: false });
+                context.outbox.send_to_address(hint, self.id, &query);
             }
         }
     }
 
-    /// Proposes the next configuration in each lane led here. Returns whether all lanes have the final configuration.
+    /// Proposes the next membership change in each of the group's logs that this node leads. Returns whether all are done.
     fn change_members(&mut self, context: &Context) -> bool {
         let time = self.log_time(context);
-        let merged: Vec<_> = self.lanes.iter().map(|lane| &lane.merged_config).collect();
+        let merged: Vec<_> =
+            self.lanes.iter().map(|lane| &lane.config_at_last_merged_entry).collect();
         let logged: Vec<_> = self.lanes.iter().map(|lane| lane.raft.configuration()).collect();
         let step =
             |own: &&Configuration| next_configuration(&self.roster.members, own, &merged, &logged);
         let steps: Vec<_> = logged.iter().map(step).collect();
-        let is_settled =
-            merged == logged && steps.iter().all(Option::is_none) && self.members_converged();
+        let is_idle = merged == logged && steps.iter().all(Option::is_none);
+        let is_settled = is_idle && self.has_membership_converged();
         for (lane, target) in self.lanes.iter_mut().zip(steps) {
-            // Wait until the lane's latest configuration entry is in the merged order. Until then the target membership
-            // may be outdated, and would undo that entry.
+            // Reconfigure this Raft log (lane) only after its last configuration entry was merged with the group's
+            // other logs. Before that, `target` may be outdated and would undo that entry.
             let point = self.merge.point(lane.log).expect("every lane takes part");
             if let Some(target) = target.filter(|_| point.index >= lane.raft.configuration_index())
             {
@@ -161,23 +166,24 @@ impl Replica {
     }
 
     fn answer_change_waiters(&mut self, context: &Context) {
-        for waiter in std::mem::take(&mut self.steering.waiters) {
-            let roster = self.newest_membership();
+        for waiter in std::mem::take(&mut self.membership_state.waiters) {
+            let roster = self.newest_roster();
             let is_done = match waiter.change {
                 MembershipChange::SetLeader(lane, node) => {
                     self.lanes[usize::from(lane)].raft.leader() == Some(node)
                 }
-                _ => self.members_converged(),
+                _ => self.has_membership_converged(),
             };
-            assert!(roster.generation >= waiter.generation, "the roster has gone back");
-            if !roster.reflects_change(&waiter.change) {
-                (waiter.done)(Err(Error::Unknown(Reason::Superseded)));
+            let awaited = waiter.awaited_roster_version;
+            assert!(roster.version >= awaited, "the roster has gone back");
+            if !roster.already_includes_change(&waiter.change) {
+                (waiter.on_done)(Err(Error::Unknown(Reason::Superseded)));
             } else if is_done {
-                (waiter.done)(Ok(()));
+                (waiter.on_done)(Ok(()));
             } else if waiter.deadline <= context.now {
-                (waiter.done)(Err(Error::Unknown(Reason::TimedOut)));
+                (waiter.on_done)(Err(Error::Unknown(Reason::TimedOut)));
             } else {
-                self.steering.waiters.push(waiter);
+                self.membership_state.waiters.push(waiter);
             }
         }
     }
@@ -185,16 +191,16 @@ impl Replica {
     /// Whether to ask other members for the current membership, because a removed member may get no more entries.
     fn needs_group_info(&self, own: NodeId) -> bool {
         let is_leaderless = self.lanes.iter().any(|lane| lane.raft.leader().is_none());
-        !self.steering.is_removed
-            && (self.steering.suspects_removal
-                || is_leaderless
-                || !self.newest_membership().has_member(own))
+        let may_be_removed = self.membership_state.suspects_removal || is_leaderless;
+        !self.membership_state.is_removed
+            && (may_be_removed || !self.newest_roster().has_member(own))
     }
 
     pub(super) fn membership_deadline(&self, context: &Context) -> Time {
-        let ask_at = self.needs_group_info(context.node()).then_some(self.steering.next_query_at);
-        let waiters = self.steering.waiters.iter().map(|waiter| waiter.deadline);
-        self.handover_deadlines(context).chain(waiters).chain(ask_at).fold(NEVER, Time::min)
+        let ask_at =
+            self.needs_group_info(context.node()).then_some(self.membership_state.next_query_at);
+        let waiters = self.membership_state.waiters.iter().map(|waiter| waiter.deadline);
+        self.leader_transfer_deadlines(context).chain(waiters).chain(ask_at).fold(NEVER, Time::min)
     }
 
     pub(super) fn send_group_info(
@@ -204,19 +210,19 @@ impl Replica {
         sender: &SenderInfo<'_>,
         joins: bool,
     ) {
-        let roster = self.newest_membership();
+        let roster = self.newest_roster();
         let has_capacity = work.commands.bytes() < context.config.pending_bytes_max;
         if joins && !roster.has_member(sender.node) && has_capacity {
             self.admit_joiner(context, work, sender);
         }
         let is_untouched =
             |lane: &Lane| lane.raft.term() == Term::ZERO && lane.raft.doubt() != Some(Doubt::Votes);
-        let is_founder = self.charter.config.members.address(context.node()).is_some();
+        let is_founder = self.founding_record.config.members.address(context.node()).is_some();
         let description = GroupInfo {
-            founding: self.charter.clone(),
+            founding_record: self.founding_record.clone(),
             roster: roster.clone(),
             may_have_voted: !(is_founder && self.lanes.iter().all(is_untouched)),
-            has_converged: self.members_converged() && self.is_membership_current(),
+            has_converged: self.has_membership_converged() && self.is_membership_current(),
         };
         context.outbox.reply(sender, self.id, &HostMsg::GroupInfo(Box::new(description)));
     }
@@ -225,8 +231,8 @@ impl Replica {
         let (node, group) = (joiner.node, self.id);
         let change = MembershipChange::AdmitJoiner(node, joiner.address.into());
         // Validate before proposing: a joining node retries until it is a member, so failing changes would fill the log.
-        let tried =
-            self.newest_membership().clone().apply(&change, self.charter.config.lanes, |_| false);
+        let lanes = self.founding_record.config.lanes;
+        let tried = self.newest_roster().clone().apply(&change, lanes, |_| false);
         if let Err(error) = tried.and(context.check_address(&joiner.address.into())) {
             return context.warn_throttled(format_args!("{node} cannot join {group}: {error}"));
         }
@@ -239,15 +245,17 @@ impl Replica {
                 vetoed.set(Some(format!("{node} cannot join {group}: {veto}")));
             }
         };
-        work.commands.push_change(context, PayloadBuf::from_change(&change, None), Box::new(done));
+        let payload = PayloadBuf::from_change(&change, None);
+        work.commands.push_membership_change(context, payload, Box::new(done));
     }
 
-    /// Whether the local membership is probably current. After a restart it is the snapshot's, until a leader commits.
+    /// Whether this replica's member list is probably up to date. After a restart the list comes from the snapshot, and
+    /// may be stale until the current leader has committed an entry.
     fn is_membership_current(&self) -> bool {
         let follows = |Lane { raft, committed_term, .. }: &Lane| {
             raft.leader().is_some() && raft.doubt().is_none() && *committed_term == raft.term()
         };
-        !self.steering.is_removed && self.lanes.iter().all(follows)
+        !self.membership_state.is_removed && self.lanes.iter().all(follows)
     }
 
     /// Sends the current membership to a non-member sender, which may have missed its removal.
@@ -257,35 +265,35 @@ impl Replica {
         work: &mut Backlog,
         sender: &SenderInfo<'_>,
     ) {
-        if context.now >= self.steering.notify_ex_member_at
-            && !self.peers().any(|node| node == sender.node)
-        {
-            self.steering.notify_ex_member_at = context.now + context.heartbeat_interval;
+        let is_due = context.now >= self.membership_state.notify_ex_member_at;
+        if is_due && !self.peers().any(|node| node == sender.node) {
+            self.membership_state.notify_ex_member_at = context.now + context.heartbeat_interval;
             self.send_group_info(context, work, sender, false);
         }
     }
 
-    /// Returns when a lane's next Raft tick is due. A removed server ticks only rarely, or it would campaign forever.
-    /// It must still tick, because its log may be newer than the report of its removal and make it a voter again.
+    /// Returns when Raft must next tick for `lane`. A server told of its removal ticks rarely, or it would campaign
+    /// forever. It cannot stop entirely, because a newer entry in its log may have made it a voter again.
     pub(super) fn next_tick_at(&self, lane: &Lane) -> Time {
-        let is_throttled = self.steering.is_removed && !lane.is_leader();
+        let is_throttled = self.membership_state.is_removed && !lane.is_leader();
         lane.raft.deadline().max(if is_throttled { lane.earliest_tick_at } else { Time(0) })
     }
 
     pub(super) fn tick(&mut self, context: &Context, at: usize) {
         if self.next_tick_at(&self.lanes[at]) <= context.now {
-            self.lanes[at].step(context, Input::Tick);
-            if self.steering.is_removed {
+            self.lanes[at].step_raft(context, Input::Tick);
+            if self.membership_state.is_removed {
                 self.lanes[at].earliest_tick_at =
-                    context.after_election_timeouts(TIMEOUTS_PER_REMOVED_TICK);
+                    context.after_election_timeouts(REMOVED_SERVER_TICK_FACTOR);
             }
         }
     }
 
-    pub(super) fn record_group_info(&mut self, context: &mut Context, description: GroupInfo) {
-        let known = (self.newest_membership().generation, self.steering.peer_saw_convergence());
-        if (description.roster.generation, description.has_converged) > known {
-            self.steering.peer_group_info = Some(description);
+    pub(super) fn adopt_newer_peer_group_info(&mut self, context: &mut Context, info: GroupInfo) {
+        let known_complete = self.membership_state.peer_reports_convergence();
+        let known = (self.newest_roster().version, known_complete);
+        if (info.roster.version, info.has_converged) > known {
+            self.membership_state.group_info_from_peer = Some(info);
             self.roster_changed(context);
         }
     }
@@ -296,7 +304,7 @@ impl Replica {
         context: &mut Context,
         sender: &SenderInfo<'_>,
     ) -> Result<(), Reason> {
-        let is_alone = self.roster.members.all().count() == 1 && self.roster.generation == 0;
+        let is_alone = self.roster.members.all().count() == 1 && self.roster.version == 0;
         if is_alone {
             return Err(Reason::RivalGroup(sender.node));
         }
@@ -309,8 +317,8 @@ impl Replica {
     }
 }
 
-/// Returns the next Raft configuration for a lane, if any. `own` is the lane's current configuration. `merged` and
-/// `logged` are all lanes' configurations as of their last merged entries and at the end of their logs.
+/// Returns the next Raft configuration, if any, that takes one of the group's logs from `own` towards `wanted`. For
+/// each of the group's logs, `merged` has the configuration as of its last merged entry, and `logged` its newest one.
 fn next_configuration(
     wanted: &Members,
     own: &Configuration,
@@ -325,7 +333,7 @@ fn next_configuration(
     if own.is_joint() || is_on_its_way {
         return None;
     }
-    // If the lane is preparing a change to different voters, cancel it first by requesting the current voters.
+    // If this log has a pending change to other voters than those wanted, cancel it by requesting the current ones.
     let are_everywhere = merged.iter().all(|it| voters.iter().all(|&node| it.is_member(node)));
     let voters = if are_everywhere && !own.is_staged() { &voters } else { &own.voters };
     Some(raft_config(voters, &members)).filter(|target| target != own)
@@ -335,7 +343,7 @@ fn next_configuration(
 mod tests {
     use super::*;
 
-    fn lane_config(voters: &[u64], learners: &[u64]) -> Configuration {
+    fn raft_config_from_ids(voters: &[u64], learners: &[u64]) -> Configuration {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         raft_config(&nodes(voters), &nodes(&[voters, learners].concat()).into_iter().collect())
     }
@@ -351,8 +359,10 @@ mod tests {
     #[test]
     fn each_reconfiguration_step_waits_for_all_lanes() {
         let wanted = "3=c,4=d,5=e";
-        let (old, joined) = (lane_config(&[1, 2, 3], &[]), lane_config(&[1, 2, 3], &[4, 5]));
-        let (moved, new) = (lane_config(&[3, 4, 5], &[1, 2]), lane_config(&[3, 4, 5], &[]));
+        let old = raft_config_from_ids(&[1, 2, 3], &[]);
+        let joined = raft_config_from_ids(&[1, 2, 3], &[4, 5]);
+        let moved = raft_config_from_ids(&[3, 4, 5], &[1, 2]);
+        let new = raft_config_from_ids(&[3, 4, 5], &[]);
         assert_eq!(next_config(wanted, &old, &old), Some(joined.clone()));
         assert_eq!(next_config(wanted, &joined, &old), None);
         assert_eq!(next_config(wanted, &joined, &joined), Some(moved.clone()));
@@ -363,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_staged_change_is_cancelled_if_other_voters_are_requested() {
-        let joined = lane_config(&[1, 2, 3], &[4]);
+        let joined = raft_config_from_ids(&[1, 2, 3], &[4]);
         let staged = Configuration { voters_next: [2, 3, 4].map(NodeId).into(), ..joined.clone() };
         assert_eq!(next_config("2=b,3=c,4=d", &staged, &joined), None);
         assert_eq!(next_config("1=a,2=b,3=c", &staged, &joined), Some(joined));

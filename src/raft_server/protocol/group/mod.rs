@@ -43,14 +43,15 @@ pub(super) use self::importing::Importer;
 use self::pending_work::Backlog;
 use self::reads::PendingReads;
 use self::replica::Replica;
-use self::seeker::{Discovery, InitialState};
-use self::subscriber::Subscriber;
-use super::calls::{Call, Callback, StartRequest, stop_result};
+use self::seeker::{GroupDiscovery, InitialReplicaState};
+use self::subscriber::GroupEventSubscriber;
+use super::calls::GroupRequest::{self, AwaitReady, Export, ReadBarrier, TakeSnapshot};
+use super::calls::{Callback, StartServerRequest, stop_reason_to_result};
 use super::context::Context;
 use super::deadline::NEVER;
 use super::frame::{HostMsg, SenderInfo};
 use super::jobs::{JobResult, LoadedGroup};
-use super::journal::PostWriteAction;
+use super::journal::PostWriteAction::{self, LanePersisted, ReportLogFlushed};
 use super::machine::Machine;
 use super::payload::PayloadBuf;
 use super::peers::PeerEvent;
@@ -67,26 +68,20 @@ pub(super) struct Group {
     /// The deadline for handing over leadership and finishing requests. Set once a stop is requested.
     stop_deadline: Option<Time>,
     stop_waiters: Vec<Callback<()>>,
-    subscribers: Vec<Subscriber>,
+    event_subscribers: Vec<GroupEventSubscriber>,
     stop_reason: Rc<OnceCell<Reason>>,
     /// The deadline that is registered for this group in the host's timer heap.
     pub timer_deadline: Time,
 }
 
 enum Stage {
-    Loading {
-        machine: Rc<dyn Machine>,
-        discovery: Discovery,
-        on_started: Callback<()>,
-    },
-    Discovering {
-        machine: Rc<dyn Machine>,
-        discovery: Discovery,
-    },
-    Initializing {
-        machine: Rc<dyn Machine>,
-        initial_state: Box<InitialState>,
-    },
+    /// The group's snapshot and logs are being read from the storage.
+    Loading { machine: Rc<dyn Machine>, discovery: GroupDiscovery, on_started: Callback<()> },
+    /// The storage has no replica, so the server looks for the group on other hosts, or waits to create it.
+    Discovering { machine: Rc<dyn Machine>, discovery: GroupDiscovery },
+    /// A new member's empty logs and first snapshot are being stored.
+    Initializing { machine: Rc<dyn Machine>, initial_state: Box<InitialReplicaState> },
+    /// The server's replica takes part in the group.
     Running(Box<Replica>),
     /// No server runs, and the group's data is being removed.
     Deleting(Deletion),
@@ -107,15 +102,15 @@ impl Stage {
 impl Group {
     pub(super) fn start(
         context: &mut Context,
-        start: StartRequest,
+        start: StartServerRequest,
         hint: Option<Address>,
         on_started: Callback<()>,
     ) -> Self {
-        let StartRequest { config, machine, stop_reason } = start;
-        let discovery = Discovery::new(config.bootstrap, hint);
+        let StartServerRequest { config, machine, stop_reason } = start;
+        let discovery = GroupDiscovery::new(config.bootstrap, hint);
         let stage = Stage::Loading { machine: machine.clone(), discovery, on_started };
         let mut group = Self::new(context, config.group, stage, stop_reason);
-        group.backlog.start_load(context, Some(machine));
+        group.backlog.start_loading_group(context, Some(machine));
         group
     }
 
@@ -151,7 +146,7 @@ impl Group {
         let machine =
             if let Stage::Salvaging(machine) = &stage { Some(machine.clone()) } else { None };
         let mut group = Self::new(context, id, stage, Rc::default());
-        group.backlog.start_load(context, machine);
+        group.backlog.start_loading_group(context, machine);
         group.stop_waiters.push(done);
         group
     }
@@ -164,86 +159,86 @@ impl Group {
     ) -> Self {
         let (commands, reads) =
             (CommandQueue::new(context.random.u64(..)), PendingReads::default());
-        let backlog = Backlog { id, commands, reads, io_in_flight: 0, cancel_guard: Rc::default() };
+        let backlog =
+            Backlog { id, commands, reads, io_in_flight: 0, job_cancel_guard: Rc::default() };
         Self {
             stage,
             backlog,
             stop_deadline: None,
             stop_waiters: Vec::new(),
-            subscribers: Vec::new(),
+            event_subscribers: Vec::new(),
             stop_reason,
             timer_deadline: NEVER,
         }
     }
 
-    pub(super) fn handle_call(&mut self, context: &mut Context, call: Call, bytes: &[u8]) {
+    pub(super) fn handle_call(&mut self, context: &mut Context, call: GroupRequest, bytes: &[u8]) {
         if let Err(reason) = self.admit_call(context, &call) {
             return call.fail(Error::Rejected(reason));
         }
         let Backlog { commands, reads, .. } = &mut self.backlog;
         match call {
-            Call::Submit(command, done) => {
-                commands.push(context, &bytes[command], PendingReply::Output(done));
+            GroupRequest::Submit(command, done) => {
+                commands.push(context, &bytes[command], PendingReply::AwaitsOutput(done));
             }
-            Call::Enqueue(command, done) => {
+            GroupRequest::Enqueue(command, done) => {
                 commands.push(context, &bytes[command], PendingReply::WhenOrdered(done));
             }
-            Call::Reconfigure(change, expected, done) => {
+            GroupRequest::Reconfigure(change, expected, done) => {
                 let payload = PayloadBuf::from_change(&change, expected.as_deref());
-                commands.push_change(context, payload, done);
+                commands.push_membership_change(context, payload, done);
             }
-            Call::Export(export) => match &mut self.stage {
+            Export(export) => match &mut self.stage {
                 Stage::Running(replica) => replica.snapshots.pending_exports.push(export),
-                _ => (export.done)(Err(Error::Rejected(Reason::NothingStored))),
+                _ => (export.on_done)(Err(Error::Rejected(Reason::NothingStored))),
             },
-            Call::Metrics(done) => {
+            GroupRequest::Metrics(done) => {
                 let pending_bytes = (commands.bytes() + reads.bytes()) as u64;
                 let own = self.stage.replica().map(|it| it.metrics(context)).unwrap_or_default();
                 done(Ok(Metrics { pending_bytes, host: context.metrics(), ..own }));
             }
-            Call::Subscribe(events) => self.subscribers.push(Subscriber::new(events)),
-            Call::ReadBarrier(done) => reads.push(context.request_deadline(), done),
-            Call::AwaitReady(done) => reads.push(NEVER, done),
-            Call::TakeSnapshot(done) => match &mut self.stage {
+            GroupRequest::Subscribe(events) => {
+                self.event_subscribers.push(GroupEventSubscriber::new(events));
+            }
+            ReadBarrier(done) => reads.push(context.request_deadline(), done),
+            AwaitReady(done) => reads.push(NEVER, done),
+            TakeSnapshot(done) => match &mut self.stage {
                 Stage::Running(replica) => replica.request_snapshot(done),
                 _ => done(Err(Error::Rejected(Reason::NotFound))),
             },
-            Call::Status(done) => done(Ok(self.status(context))),
-            Call::AwaitStop(done) => self.stop_waiters.push(done),
-            Call::Stop(done) => {
+            GroupRequest::Status(done) => done(Ok(self.status(context))),
+            GroupRequest::AwaitStop(done) => self.stop_waiters.push(done),
+            GroupRequest::Stop(done) => {
                 self.stop_waiters.push(done);
                 self.begin_stop(context);
             }
         }
     }
 
-    fn admit_call(&self, context: &Context, call: &Call) -> Result<(), Reason> {
+    fn admit_call(&self, context: &Context, call: &GroupRequest) -> Result<(), Reason> {
         let bytes = match call {
-            Call::Status(_)
-            | Call::Metrics(_)
-            | Call::Subscribe(_)
-            | Call::AwaitStop(_)
-            | Call::Stop(_) => return Ok(()),
-            Call::Submit(command, _) | Call::Enqueue(command, _) => command.len(),
-            Call::Reconfigure(change, expected, _) => {
+            GroupRequest::Status(_)
+            | GroupRequest::Metrics(_)
+            | GroupRequest::Subscribe(_)
+            | GroupRequest::AwaitStop(_)
+            | GroupRequest::Stop(_) => return Ok(()),
+            GroupRequest::Submit(command, _) | GroupRequest::Enqueue(command, _) => command.len(),
+            GroupRequest::Reconfigure(change, expected, _) => {
                 let addresses = change.addresses();
                 let forms = addresses.into_iter().try_for_each(|(_, it)| context.check_address(it));
                 let condition = expected.as_deref().map_or(Ok(()), Members::check);
                 change.check().and(forms).and(condition).map(|()| 0).map_err(Reason::Config)?
             }
-            Call::ReadBarrier(_)
-            | Call::AwaitReady(_)
-            | Call::TakeSnapshot(_)
-            | Call::Export(_) => 0,
+            ReadBarrier(_) | AwaitReady(_) | TakeSnapshot(_) | Export(_) => 0,
         };
         match (&self.stage, call) {
             (Stage::Stopping(reason), _) => return Err(reason.clone()),
             _ if self.stop_deadline.is_some() => return Err(Reason::Stopped),
-            (Stage::Running(_), Call::TakeSnapshot(_) | Call::Export(_)) => {}
-            (Stage::Running(replica), _) if replica.steering.is_removed() => {
+            (Stage::Running(_), TakeSnapshot(_) | Export(_)) => {}
+            (Stage::Running(replica), _) if replica.membership_state.is_removed() => {
                 return Err(Reason::NotAMember);
             }
-            (Stage::Running(replica), Call::Reconfigure(change, ..))
+            (Stage::Running(replica), GroupRequest::Reconfigure(change, ..))
                 if let MembershipChange::SetLeader(_, node) = **change =>
             {
                 replica.check_may_lead(context, node)?;
@@ -308,8 +303,8 @@ impl Group {
                 let description = initial_state.group_info.as_ref();
                 Some(&description.map_or(&initial_state.header.roster, |it| &it.roster).members)
             }
-            Stage::Running(replica) if !replica.steering.is_removed() => {
-                Some(&replica.newest_membership().members)
+            Stage::Running(replica) if !replica.membership_state.is_removed() => {
+                Some(&replica.newest_roster().members)
             }
             _ => None,
         }
@@ -322,24 +317,21 @@ impl Group {
     }
 
     /// Runs an action that was waiting for log records to become durable.
-    pub(super) fn after_write(&mut self, context: &mut Context, action: PostWriteAction) {
-        self.backlog.io_in_flight -= usize::from(matches!(action, PostWriteAction::Flushed));
+    pub(super) fn on_log_written(&mut self, context: &mut Context, action: PostWriteAction) {
+        self.backlog.io_in_flight -= usize::from(matches!(action, ReportLogFlushed));
         match (&mut self.stage, action) {
-            (
-                Stage::Running(replica),
-                PostWriteAction::LanePersisted { lane, messages, last_entry },
-            ) => {
-                replica.after_lane_write(context, lane, messages, last_entry);
+            (Stage::Running(replica), LanePersisted { lane, messages, last_entry }) => {
+                replica.on_log_written(context, lane, messages, last_entry);
             }
-            (Stage::Initializing { initial_state, .. }, PostWriteAction::Flushed) => {
+            (Stage::Initializing { initial_state, .. }, ReportLogFlushed) => {
                 self.backlog.save_empty_snapshot(context, initial_state.header.clone());
             }
-            (Stage::Deleting(deletion), PostWriteAction::Flushed) => {
+            (Stage::Deleting(deletion), ReportLogFlushed) => {
                 let result = deletion.after_logs_removed(context, &mut self.backlog);
                 self.stop_on_error(context, result);
             }
-            (Stage::Importing(importing), PostWriteAction::Flushed) => {
-                importing.after_logs_written(context, &mut self.backlog);
+            (Stage::Importing(importing), ReportLogFlushed) => {
+                importing.start_snapshot_import(context, &mut self.backlog);
             }
             _ => {}
         }
@@ -348,35 +340,33 @@ impl Group {
     pub(super) fn job_completed(&mut self, context: &mut Context, report: JobResult) {
         self.backlog.io_in_flight -= 1;
         context.transfers.remove_finished(self.backlog.id, &report);
+        let work = &mut self.backlog;
         let result = match (&mut self.stage, report) {
-            (Stage::Running(replica), report) => {
-                replica.on_job_done(context, &mut self.backlog, report)
-            }
-            (Stage::Loading { .. }, JobResult::Load(loaded)) => {
+            (Stage::Running(replica), report) => replica.on_job_done(context, work, report),
+            (Stage::Loading { .. }, JobResult::LoadGroup(loaded)) => {
                 loaded.and_then(|loaded| self.on_loaded(context, loaded))
             }
-            (Stage::Initializing { machine, initial_state }, JobResult::Save(saved)) => {
-                let (machine, logs) = (machine.clone(), initial_state.empty_logs());
+            (Stage::Initializing { machine, initial_state }, JobResult::SaveSnapshot(saved)) => {
+                let (machine, logs) = (machine.clone(), initial_state.new_empty_raft_logs());
                 let description = initial_state.group_info.take();
                 let replica = saved.and_then(|it| Replica::new(context, machine, it, logs));
                 replica.map(|mut replica| {
                     if let Some(description) = description {
-                        replica.record_group_info(context, description);
+                        replica.adopt_newer_peer_group_info(context, description);
                     }
                     self.stage = Stage::Running(Box::new(replica));
                 })
             }
-            (Stage::Salvaging(machine), JobResult::Load(loaded)) => loaded.and_then(|loaded| {
-                let (snapshot, logs) =
-                    loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
-                salvage::replay_logs(&**machine, &snapshot.header, logs).and(Err(Reason::Stopped))
-            }),
-            (Stage::Deleting(deletion), report) => {
-                deletion.on_job_done(context, &mut self.backlog, report)
+            (Stage::Salvaging(machine), JobResult::LoadGroup(loaded)) => {
+                loaded.and_then(|loaded| {
+                    let (snapshot, logs) =
+                        loaded.filter(|it| !it.0.is_tombstone()).ok_or(Reason::NothingStored)?;
+                    salvage::replay_logs(&**machine, &snapshot.header, logs)
+                        .and(Err(Reason::Stopped))
+                })
             }
-            (Stage::Importing(importing), report) => {
-                importing.job_completed(context, &mut self.backlog, report)
-            }
+            (Stage::Deleting(deletion), report) => deletion.on_job_done(context, work, report),
+            (Stage::Importing(importing), report) => importing.job_completed(context, work, report),
             _ => Ok(()),
         };
         self.stop_on_error(context, result);
@@ -392,10 +382,10 @@ impl Group {
         let tombstone = loaded.take_if(|it| it.0.is_tombstone()).map(|it| it.0.header);
         if tombstone.is_some() {
             // Remove leftover logs, because a deletion or an import may have been interrupted.
-            self.backlog.remove_logs(context, LANES_MAX);
+            self.backlog.stage_raft_log_removal(context, LANES_MAX);
         }
         let next = if let Some((snapshot, logs)) = loaded {
-            let founded = snapshot.header.founding.config.lanes;
+            let founded = snapshot.header.founding_record.config.lanes;
             if let Bootstrap::Create(founding) = discovery.bootstrap()
                 && founding.lanes != founded
             {
@@ -406,7 +396,8 @@ impl Group {
             replica.address_hints = discovery.bootstrap().addresses();
             Stage::Running(Box::new(replica))
         } else {
-            // Reject a non-empty on-disk machine, because it would skip the first `count` commands of a new group.
+            // With no log, an on-disk state machine must be empty. Otherwise it would take the new group's first
+            // `count` commands as already applied, and skip them.
             if let Some(count @ 1..) = machine.stored() {
                 return Err(Reason::Machine(format!(
                     "it has applied {count} commands, but this host has no log of the group. Open the right \
@@ -416,29 +407,30 @@ impl Group {
             discovery.begin(context, tombstone).map_err(Reason::Config)?;
             Stage::Discovering { machine, discovery }
         };
-        if let Stage::Loading { on_started: started, .. } = std::mem::replace(&mut self.stage, next)
+        if let Stage::Loading { on_started: start_callback, .. } =
+            std::mem::replace(&mut self.stage, next)
         {
-            started(Ok(()));
+            start_callback(Ok(()));
         }
         Ok(())
     }
 
     /// Processes all pending input. Returns the group's next deadline.
-    pub(super) fn advance(&mut self, context: &mut Context) -> Time {
+    pub(super) fn process_pending_input(&mut self, context: &mut Context) -> Time {
         let (due, soon) = (self.advance_stage(context), context.now + context.heartbeat_interval);
         if matches!(self.stage, Stage::Stopping(_)) {
             // Poll again soon, so that a job that is blocked on a caller notices its cancellation.
             return soon;
         }
-        self.subscribers.retain(|subscriber| !subscriber.is_closed());
-        let notified =
-            self.subscribers.iter_mut().map(|subscriber| subscriber.notify(self.stage.replica()));
+        self.event_subscribers.retain(|subscriber| !subscriber.is_closed());
+        let notified = self.event_subscribers.iter_mut().map(|it| it.notify(self.stage.replica()));
         notified.fold(due, |due, notified| if notified.is_some() { due } else { due.min(soon) })
     }
 
     fn advance_stage(&mut self, context: &mut Context) -> Time {
         if matches!(&self.stage, Stage::Running(replica) if replica.apply_state.has_backlog()) {
-            self.backlog.commands.extend_deadlines(context.now, context.after_election_timeouts(1));
+            let deadline = context.after_election_timeouts(1);
+            self.backlog.commands.extend_committed_deadlines(context.now, deadline);
         }
         let timeout = match &self.stage {
             Stage::Running(_) if context.journal.is_disk_full() => Reason::DiskFull,
@@ -454,7 +446,7 @@ impl Group {
         let (mut due, mut may_end) = (NEVER, true);
         match &mut self.stage {
             Stage::Discovering { machine, discovery } => {
-                match discovery.advance(context, self.backlog.id) {
+                match discovery.poll_for_initial_state(context, self.backlog.id) {
                     Some(initial) => {
                         let machine = machine.clone();
                         self.initialize(context, machine, initial);
@@ -464,7 +456,7 @@ impl Group {
             }
             Stage::Running(replica) => {
                 if has_expired {
-                    replica.steering.suspect_removal();
+                    replica.membership_state.suspect_removal();
                 }
                 if self.stop_deadline.is_some() {
                     replica.begin_stop();
@@ -490,16 +482,17 @@ impl Group {
         due.min(self.backlog.commands.next_expiry_at()).min(self.backlog.reads.next_expiry_at())
     }
 
-    /// Starts storing a new member's state. The logs are written first, because once the snapshot makes this host a
-    /// member, they must record that they started empty.
+    /// Starts storing a new member's state: first its logs, then the snapshot that makes this host a member. In that
+    /// order, a member's logs always record that they started empty, even after a crash.
     fn initialize(
         &mut self,
         context: &mut Context,
         machine: Rc<dyn Machine>,
-        initial: InitialState,
+        initial: InitialReplicaState,
     ) {
-        for log in initial.header.founding.log_ids(self.backlog.id) {
-            context.journal.begin_log(log, Term::ZERO, Index::ZERO, Some(initial.possible_loss));
+        let loss = Some(initial.possible_data_loss);
+        for log in initial.header.founding_record.raft_log_ids(self.backlog.id) {
+            context.journal.stage_log_reset(log, Term::ZERO, Index::ZERO, loss);
         }
         self.backlog.flush_log(context);
         self.stage = Stage::Initializing { machine, initial_state: Box::new(initial) };
@@ -522,14 +515,14 @@ impl Group {
 
     /// Fails all pending requests, and cancels the jobs.
     fn close(&mut self, reason: &Reason) {
-        self.backlog.cancel_guard = Rc::default();
+        self.backlog.job_cancel_guard = Rc::default();
         self.backlog.commands.fail_all(reason);
         self.backlog.reads.fail_all(reason);
         match std::mem::replace(&mut self.stage, Stage::Stopping(reason.clone())) {
             // Notify the caller of `start` only after the shutdown, so that it can restart the group at once.
-            Stage::Loading { on_started: started, .. } => {
+            Stage::Loading { on_started: start_callback, .. } => {
                 let error = Error::Rejected(reason.clone());
-                self.stop_waiters.push(Box::new(|_| started(Err(error))));
+                self.stop_waiters.push(Box::new(|_| start_callback(Err(error))));
             }
             Stage::Running(replica) => replica.close(reason),
             _ => {}
@@ -544,7 +537,7 @@ impl Group {
         let Stage::Stopping(reason) = self.stage else { unreachable!("it has ended") };
         let reason = self.stop_reason.get_or_init(|| reason);
         for done in self.stop_waiters {
-            done(stop_result(reason));
+            done(stop_reason_to_result(reason));
         }
     }
 
@@ -557,7 +550,9 @@ impl Group {
     fn status(&self, context: &Context) -> Status {
         let (members, unreachable) = match &self.stage {
             Stage::Running(replica) => return replica.status(context),
-            Stage::Discovering { discovery, .. } => discovery.founders(context.node()),
+            Stage::Discovering { discovery, .. } => {
+                discovery.founders_and_silent_voters(context.node())
+            }
             _ => (Members::default(), Vec::new()),
         };
         Status {

@@ -21,33 +21,37 @@ pub(super) struct Backlog {
     /// The number of jobs and log flushes in flight.
     pub io_in_flight: usize,
     /// Each job's `CancelToken` holds a weak reference to this value, so replacing it cancels the jobs.
-    pub cancel_guard: Rc<()>,
+    pub job_cancel_guard: Rc<()>,
 }
 
 impl Backlog {
-    pub(super) fn begin_job(
+    pub(super) fn start_io_job(
         &mut self,
         context: &mut Context,
         job: impl FnOnce(CancelToken) -> Job,
     ) {
         self.io_in_flight += 1;
-        context.jobs.push((self.id, job(CancelToken(Rc::downgrade(&self.cancel_guard)))));
+        let token = CancelToken(Rc::downgrade(&self.job_cancel_guard));
+        context.jobs_to_start.push((self.id, job(token)));
     }
 
     /// Starts loading the group's stored data, restoring `machine` if one is given.
-    pub(super) fn start_load(&mut self, context: &mut Context, machine: Option<Rc<dyn Machine>>) {
+    pub(super) fn start_loading_group(
+        &mut self,
+        context: &mut Context,
+        machine: Option<Rc<dyn Machine>>,
+    ) {
         let machine = machine.map(|machine| (machine, context.new_snapshot_id()));
-        self.begin_job(context, |wanted| Job::LoadGroup(machine, wanted));
+        self.start_io_job(context, |wanted| Job::LoadGroup(machine, wanted));
     }
 
     /// Starts a job that stores a snapshot with only a header and no state machine data.
     pub(super) fn save_empty_snapshot(&mut self, context: &mut Context, header: SnapshotHeader) {
-        self.begin_job(context, |wanted| {
-            Job::SaveSnapshot(Box::new(header), Box::new(std::iter::empty()), wanted)
-        });
+        let records = Box::new(std::iter::empty());
+        self.start_io_job(context, |wanted| Job::SaveSnapshot(Box::new(header), records, wanted));
     }
 
-    pub(super) fn remove_logs(&self, context: &mut Context, lanes: u16) {
+    pub(super) fn stage_raft_log_removal(&self, context: &mut Context, lanes: u16) {
         for lane in 0..lanes {
             context.journal.stage(self.id.with_lane(lane), Record::Remove);
         }
@@ -55,7 +59,7 @@ impl Backlog {
 
     pub(super) fn flush_log(&mut self, context: &mut Context) {
         self.io_in_flight += 1;
-        context.journal.when_durable(self.id, PostWriteAction::Flushed);
+        context.journal.when_durable(self.id, PostWriteAction::ReportLogFlushed);
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -1,7 +1,7 @@
-//! Submits this member's requests to a lane and, on a leader, accepts those that other members forward.
+//! Proposes this member's requests to one of the group's Raft logs (lanes). A leader also accepts forwarded requests.
 //!
-//! Membership changes use the first lane, one at a time. Its leader can thus check each against the membership that it
-//! will apply to, so vetoes and conditions need no rule in the log.
+//! All membership changes go through lane 0, one at a time. Its leader therefore knows the membership that each change
+//! applies to, and checks vetoes and preconditions before proposing. Replicas need not check them when applying.
 
 use sunstar_raft::{Forwarded, WaitFor};
 
@@ -11,15 +11,15 @@ use super::replica::Replica;
 use crate::api::error::Reason;
 use crate::api::members::Members;
 use crate::protocol::context::Context;
-use crate::protocol::frame::{ChangeDenial, GroupMsg};
+use crate::protocol::frame::{GroupMsg, MembershipDenial};
 use crate::protocol::panics::catch_panic;
 use crate::protocol::payload::{Payload, ProposalId};
-use crate::protocol::roster::{IMPORT_GENERATION, MembershipChange};
+use crate::protocol::roster::{IMPORTED_ROSTER_VERSION, MembershipChange};
 
 const VETO_MESSAGE_CHARS_MAX: usize = 4096;
 
 impl Replica {
-    /// Submits queued commands and reads to a lane, preferring a lane that this server leads.
+    /// Submits queued commands and reads to one of the group's Raft logs (lanes), preferably one led by this server.
     pub(super) fn dispatch_queued(
         &mut self,
         context: &Context,
@@ -50,7 +50,7 @@ impl Replica {
                 Some(Ok(true)) => 0,
                 Some(Ok(false)) => break,
                 Some(Err(reason)) => {
-                    commands.reject_next(&reason);
+                    commands.reject_next_unsent_batch(&reason);
                     continue;
                 }
             };
@@ -63,7 +63,8 @@ impl Replica {
         reads.begin_round(context.now, |round| raft.read(context.now, round, output).is_ok());
     }
 
-    /// Returns the lane to which a non-leader forwards. Non-leaders are spread over the lanes round-robin by ID.
+    /// Chooses which of the group's Raft logs (lanes) gets the requests of this server, which leads none. Such servers
+    /// are spread over the logs round-robin by ID.
     fn lane_to_forward(&self, context: &Context) -> Option<usize> {
         let count = self.lanes.len();
         let leads = |node| self.lanes.iter().any(|lane| lane.raft.leader() == Some(node));
@@ -75,10 +76,10 @@ impl Replica {
 
     /// Whether an imported group is still waiting for its initial members to join (see `importing`).
     pub(super) fn awaits_founders(&self) -> bool {
-        self.newest_membership().generation == IMPORT_GENERATION && !self.members_converged()
+        self.newest_roster().version == IMPORTED_ROSTER_VERSION && !self.has_membership_converged()
     }
 
-    /// Whether this member's membership or leader change may be submitted to the first lane now.
+    /// Whether a membership or leader change may be proposed now. Such changes go to the first of the group's Raft logs.
     fn may_propose_change(
         &self,
         context: &Context,
@@ -104,7 +105,7 @@ impl Replica {
         &self,
         change: &MembershipChange,
         expected: Option<&Members>,
-    ) -> Result<bool, ChangeDenial> {
+    ) -> Result<bool, MembershipDenial> {
         let has_pending = |lane: &Lane| {
             let last_change = lane.last_member_change.min(lane.raft.last_index());
             self.merge.point(lane.log).is_some_and(|point| point.index < last_change)
@@ -113,16 +114,18 @@ impl Replica {
         if self.lanes.iter().any(has_pending) {
             return Ok(false);
         }
-        // Accept a no-op or invalid change here. Its caller gets the result when it is applied.
-        let applied = self.roster.clone().apply(change, self.charter.config.lanes, |_| false);
+        // Let a no-op or invalid membership change into the log anyway: applying it reports the result to its caller.
+        let applied =
+            self.roster.clone().apply(change, self.founding_record.config.lanes, |_| false);
         let Ok(Some(seen)) = applied else { return Ok(true) };
         if expected.is_some_and(|expected| *expected != seen.old) {
-            return Err(ChangeDenial::MembersDiffer(seen.old));
+            return Err(MembershipDenial::MembersDiffer(seen.old));
         }
         let checked = catch_panic(|| self.machine.check_members(&seen))
             .unwrap_or_else(|panic| Err(panic.into()));
         checked.map(|()| true).map_err(|veto| {
-            ChangeDenial::Veto(veto.to_string().chars().take(VETO_MESSAGE_CHARS_MAX).collect())
+            let message = veto.to_string().chars().take(VETO_MESSAGE_CHARS_MAX).collect();
+            MembershipDenial::Veto(message)
         })
     }
 
@@ -134,8 +137,8 @@ impl Replica {
         let is_taken = match validated.unwrap_or_else(|| Ok(!self.lacks_disk_space(context))) {
             Ok(is_due) => is_due && self.can_accept_entry(context, &self.lanes[at], payload.len()),
             Err(denial) => {
-                let ticket = ProposalId::from_payload(payload).expect("the change was read");
-                self.send(context, proposal.from(), GroupMsg::Denied { proposal: ticket, denial });
+                let proposal_id = ProposalId::from_payload(payload).expect("the change was read");
+                self.send(context, proposal.from(), GroupMsg::ChangeDenied { proposal_id, denial });
                 false
             }
         };

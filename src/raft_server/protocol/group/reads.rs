@@ -90,7 +90,7 @@ impl PendingReads {
     }
 
     /// Answers the pending reads whose read index has been applied, according to `is_applied`.
-    pub(super) fn answer_applied(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
+    pub(super) fn answer_ready_reads(&mut self, is_applied: impl Fn(u16, Index) -> bool) {
         while let Some((.., readers)) =
             self.awaiting_apply.pop_front_if(|it| is_applied(it.0, it.1))
         {
@@ -105,16 +105,16 @@ impl PendingReads {
     pub(super) fn expire(&mut self, now: Time, reason: &Reason) -> bool {
         let before = self.pending_count;
         if now >= self.next_expiry_at {
-            self.fail_expired_by(now, reason);
+            self.fail_timed_out_reads(now, reason);
         }
         self.pending_count < before
     }
 
     pub(super) fn fail_all(&mut self, reason: &Reason) {
-        self.fail_expired_by(NEVER, reason);
+        self.fail_timed_out_reads(NEVER, reason);
     }
 
-    fn fail_expired_by(&mut self, time: Time, reason: &Reason) {
+    fn fail_timed_out_reads(&mut self, time: Time, reason: &Reason) {
         self.next_expiry_at = NEVER;
         let confirmed = self.awaiting_apply.iter_mut().map(|(.., readers)| readers);
         for readers in confirmed.chain(self.awaiting_index.values_mut()).chain([&mut self.queued]) {

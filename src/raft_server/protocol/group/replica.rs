@@ -7,7 +7,7 @@
 
 use std::rc::Rc;
 
-use sunstar_base::{Bytes, GroupId, Index, Micros, NodeId, Term, Time};
+use sunstar_base::{GroupId, Index, Micros, NodeId, Term, Time};
 use sunstar_merge::{Merge, MergeConfig};
 use sunstar_raft::hosting::LogClock;
 use sunstar_raft::{Entry, EntryKind, Input, Message, Outcome};
@@ -35,19 +35,19 @@ const MERGE_CONFIG: MergeConfig =
 
 pub(super) struct Replica {
     pub id: GroupId,
-    pub charter: FoundingRecord,
+    pub founding_record: FoundingRecord,
     /// The requested members and leaders, as of the last merged entry.
     pub roster: Roster,
     pub lanes: Vec<Lane>,
-    /// Merges the lanes' logs into one order. Every entry taken from it is applied, except a partly applied one.
+    /// Merges the group's Raft logs into one order. Only the last entry taken from it may not be fully applied yet.
     pub merge: Merge,
     pub machine: Rc<dyn Machine>,
     /// The number of commands applied.
     pub applied_count: u64,
-    pub steering: MembershipState,
+    pub membership_state: MembershipState,
     pub snapshots: SnapshotState,
     /// The live peers that report not running this group. The lanes treat them as down.
-    absent_peers: Vec<NodeId>,
+    peers_not_running_group: Vec<NodeId>,
     pub apply_state: ApplyState,
     /// The addresses that the server was started with. The members may have moved there.
     pub address_hints: Vec<Address>,
@@ -65,7 +65,7 @@ impl Replica {
     ) -> Result<Self, Reason> {
         let header = &snapshot.header;
         for (node, address) in header.roster.addresses() {
-            context.peers.register(context.now, node, address);
+            context.peers.register_address(context.now, node, address);
         }
         let mut lanes = Vec::new();
         for (&log, stored) in header.cut.lanes.keys().zip(logs) {
@@ -74,15 +74,15 @@ impl Replica {
         }
         let mut replica = Self {
             id: header.cut.newest.base(),
-            charter: header.founding.clone(),
+            founding_record: header.founding_record.clone(),
             roster: header.roster.clone(),
             lanes,
             merge: Merge::new(MERGE_CONFIG, header.cut.clone()),
             machine,
-            applied_count: header.commands,
-            steering: MembershipState::new(context),
+            applied_count: header.command_count,
+            membership_state: MembershipState::new(context),
             snapshots: SnapshotState::new(snapshot),
-            absent_peers: Vec::new(),
+            peers_not_running_group: Vec::new(),
             apply_state: ApplyState::default(),
             address_hints: Vec::new(),
             clock: LogClock::default(),
@@ -107,39 +107,41 @@ impl Replica {
             replica.peers().any(|node| node == from)
                 && context.peers.address(from).is_some_and(|it| it.as_str() == sender.address)
         };
+        let own_instance_id = self.founding_record.unique_id;
         match message {
-            HostMsg::Group { identity, body } if identity == self.charter.unique_id => {
+            HostMsg::Group { unique_id, body } if unique_id == own_instance_id => {
                 self.mark_peer_running(context, from);
                 self.notify_ex_member(context, work, sender);
                 return self.handle_message(context, work, from, body);
             }
             HostMsg::Group { .. } => return self.handle_id_conflict(context, sender),
-            HostMsg::Discover { join } => {
+            HostMsg::Discover { wants_to_join } => {
                 if is_member(self) {
-                    // A member that sends discovery requests may have lost its log and peer list, so an idle leader
-                    // must probe it.
+                    // A member that is searching for its own group may have lost its log and peer list. An idle leader
+                    // sends nothing and would not notice, so make it probe that member.
                     self.mark_peer_running(context, from);
                     let is_quiet =
                         |lane: &&mut Lane| lane.is_leader() && lane.raft.deadline() == NEVER;
                     for lane in self.lanes.iter_mut().filter(is_quiet) {
-                        lane.step(context, Input::PeerReset { peer: from });
+                        lane.step_raft(context, Input::PeerReset { peer: from });
                     }
                 }
-                self.send_group_info(context, work, sender, join);
+                self.send_group_info(context, work, sender, wants_to_join);
             }
-            HostMsg::Uninitialized(_) if self.newest_membership().has_member(from) => {
+            HostMsg::Uninitialized(_) if self.newest_roster().has_member(from) => {
                 self.send_group_info(context, work, sender, false);
             }
-            HostMsg::GroupInfo(description) if description.founding == self.charter => {
-                self.record_group_info(context, *description);
-                // The matching random ID proves that the sender is in this group, even if it is listed at another
-                // address.
+            HostMsg::GroupInfo(info) if info.founding_record == self.founding_record => {
+                self.adopt_newer_peer_group_info(context, *info);
+                // The sender knows this group's random ID, so it belongs to it. Use its address even if another is listed.
                 if self.peers().any(|node| node == from) {
-                    context.peers.register(context.now, from, &sender.address.into());
+                    context.peers.register_address(context.now, from, &sender.address.into());
                 }
             }
-            HostMsg::NotRunning if is_member(self) && !self.absent_peers.contains(&from) => {
-                self.absent_peers.push(from);
+            HostMsg::NotRunning
+                if is_member(self) && !self.peers_not_running_group.contains(&from) =>
+            {
+                self.peers_not_running_group.push(from);
                 self.forward_peer_event(context, PeerEvent::Down(from));
             }
             _ => {}
@@ -148,8 +150,8 @@ impl Replica {
     }
 
     fn mark_peer_running(&mut self, context: &Context, node: NodeId) {
-        if let Some(at) = self.absent_peers.iter().position(|&absent| absent == node) {
-            self.absent_peers.swap_remove(at);
+        if let Some(at) = self.peers_not_running_group.iter().position(|&absent| absent == node) {
+            self.peers_not_running_group.swap_remove(at);
             if let Some(event) = context.peers.latest_event(node) {
                 self.forward_peer_event(context, event);
             }
@@ -166,42 +168,41 @@ impl Replica {
         match body {
             GroupMsg::Raft { lane, message } if message.from == from => {
                 let at = usize::from(lane);
-                let load = self.lanes.get(at).map(|lane| self.load_level(context, lane));
+                let load = self.lanes.get(at).map(|lane| self.backpressure_level(context, lane));
                 if load.is_none_or(|load| load.declines(&message.body)) {
                     return Ok(());
                 }
-                self.lanes[at].step(context, Input::Message(message));
+                self.lanes[at].step_raft(context, Input::Message(message));
                 // Handle forwarded proposals at once, so that each is appended in the term in which it was sent.
                 for proposal in std::mem::take(&mut self.lanes[at].output.forwarded) {
                     self.on_forwarded(context, at, proposal);
                 }
             }
-            GroupMsg::ChunkPending { transfer_id: transfer } => {
-                self.record_chunk_pending(context, transfer);
+            GroupMsg::ChunkPending { transfer_id } => {
+                self.extend_chunk_timeout(context, transfer_id);
             }
-            GroupMsg::FetchProgress { transfer_id: transfer, chunks } => {
-                self.record_fetch_progress(context, from, transfer, chunks);
+            GroupMsg::FetchProgress { transfer_id, chunk_count } => {
+                self.record_fetch_progress(context, from, transfer_id, chunk_count);
             }
-            GroupMsg::Denied { proposal: ticket, denial } => {
-                work.commands.fail_denied(ticket, &denial.into());
+            GroupMsg::ChangeDenied { proposal_id, denial } => {
+                work.commands.fail_denied(proposal_id, &denial.into());
             }
             GroupMsg::Raft { .. } => {}
-            GroupMsg::AdvanceLane { lane, timestamp } => {
+            GroupMsg::AdvanceLane { lane, target_timestamp } => {
                 let lane = self.lanes.get_mut(usize::from(lane));
-                if let Some(lane) = lane.filter(|lane| timestamp > lane.raft.last_timestamp()) {
-                    // The proposal fails if this member no longer leads. Ignore that, because the sender repeats its
-                    // request.
-                    _ = lane.raft.propose(context.now, timestamp, Bytes::new(), &mut lane.output);
+                if let Some(lane) = lane.filter(|it| target_timestamp > it.raft.last_timestamp()) {
+                    // The proposal fails if this member no longer leads. The sender then repeats its request.
+                    lane.propose_empty(context.now, target_timestamp);
                 }
             }
             GroupMsg::SnapshotOffer { lane, lane_index, merged_index } => {
                 self.handle_snapshot_offer(context, work, from, lane, lane_index, merged_index);
             }
-            GroupMsg::FetchChunk { transfer_id: transfer, sequence } => {
-                self.serve_chunk_request(context, from, transfer, sequence);
+            GroupMsg::FetchChunk { transfer_id, sequence } => {
+                self.serve_chunk_request(context, from, transfer_id, sequence);
             }
-            GroupMsg::Chunk { transfer_id: transfer, sequence, bytes } => {
-                return self.handle_chunk(context, work, (transfer, sequence), bytes);
+            GroupMsg::SnapshotChunk { transfer_id, sequence, bytes } => {
+                return self.handle_chunk(context, work, (transfer_id, sequence), bytes);
             }
         }
         Ok(())
@@ -210,7 +211,7 @@ impl Replica {
     pub(super) fn on_peer_event(&mut self, context: &Context, event: PeerEvent) {
         if let PeerEvent::Up { node, .. } = event {
             // The peer may have restarted and now run this group. If it does not, it reports its absence again.
-            self.absent_peers.retain(|&absent| absent != node);
+            self.peers_not_running_group.retain(|&absent| absent != node);
         }
         self.forward_peer_event(context, event);
     }
@@ -227,13 +228,14 @@ impl Replica {
                 PeerEvent::Down(peer) => Input::PeerDown { peer },
                 PeerEvent::ConnectionReset(peer) => Input::PeerReset { peer },
             };
-            lane.step(context, input);
+            lane.step_raft(context, input);
         }
     }
 
     /// Whether the given member is reachable and runs this group.
     pub(super) fn can_reach(&self, context: &Context, node: NodeId) -> bool {
-        node == context.node() || context.peers.is_up(node) && !self.absent_peers.contains(&node)
+        node == context.node()
+            || context.peers.is_up(node) && !self.peers_not_running_group.contains(&node)
     }
 
     /// Returns every node that this member may need to contact, possibly with duplicates.
@@ -243,11 +245,11 @@ impl Replica {
     }
 
     pub(super) fn send(&self, context: &mut Context, to: NodeId, body: GroupMsg<'_>) {
-        let message = HostMsg::Group { identity: self.charter.unique_id, body };
+        let message = HostMsg::Group { unique_id: self.founding_record.unique_id, body };
         context.outbox.send(to, self.id, &message);
     }
 
-    pub(super) fn after_lane_write(
+    pub(super) fn on_log_written(
         &mut self,
         context: &mut Context,
         lane: u16,
@@ -256,13 +258,13 @@ impl Replica {
     ) {
         for message in messages {
             if message.to == context.node() {
-                self.lanes[usize::from(lane)].step(context, Input::Message(message));
+                self.lanes[usize::from(lane)].step_raft(context, Input::Message(message));
             } else {
                 self.send(context, message.to, GroupMsg::Raft { lane, message });
             }
         }
         if let Some((term, index)) = last {
-            self.lanes[usize::from(lane)].step(context, Input::Appended { term, index });
+            self.lanes[usize::from(lane)].step_raft(context, Input::Appended { term, index });
         }
     }
 
@@ -274,10 +276,10 @@ impl Replica {
     ) -> Result<(), Reason> {
         for at in 0..self.lanes.len() {
             self.tick(context, at);
-            self.lanes[at].announce_ready(context);
+            self.lanes[at].announce_ready_to_vote(context);
         }
         self.log_time(context);
-        self.apply_state.begin_turn(context);
+        self.apply_state.refill_budget(context);
         loop {
             self.dispatch_queued(context, work);
             self.drain_output(context, work);
@@ -286,7 +288,7 @@ impl Replica {
                 self.apply_state.yield_to_callers();
             }
             self.apply_entries(context, work)?;
-            work.commands.fail_if_in_snapshot(|lane| {
+            work.commands.fail_proposals_in_snapshot(|lane| {
                 self.merge.point(self.id.with_lane(lane)).map_or(Index::ZERO, |point| point.index)
             });
             self.reconcile_members(context, work);
@@ -300,7 +302,7 @@ impl Replica {
         self.begin_exports(context, work)
     }
 
-    /// Processes the lanes' Raft output until none is left.
+    /// Processes the pending output of each of the group's Raft instances (lanes), until none is left.
     pub(super) fn drain_output(&mut self, context: &mut Context, work: &mut Backlog) {
         for at in 0..self.lanes.len() {
             while !self.lanes[at].output.is_empty() {
@@ -312,10 +314,10 @@ impl Replica {
 
     fn flush_lane_output(&mut self, context: &mut Context, at: usize) {
         let Lane { number, log, raft, output, last_member_change, .. } = &mut self.lanes[at];
-        let (lane, log, identity) = (*number, *log, self.charter.unique_id);
+        let (lane, log, unique_id) = (*number, *log, self.founding_record.unique_id);
         for message in output.messages.drain(..) {
             let (to, body) = (message.to, GroupMsg::Raft { lane, message });
-            context.outbox.send(to, self.id, &HostMsg::Group { identity, body });
+            context.outbox.send(to, self.id, &HostMsg::Group { unique_id, body });
         }
         if let Some(hard_state) = output.hard_state.take() {
             context.journal.stage(log, Record::HardState(hard_state));
@@ -325,7 +327,7 @@ impl Replica {
             if entry.kind != EntryKind::Command {
                 // Recheck the membership, because this entry is a configuration or a new leader's entry that may
                 // overwrite one.
-                self.steering.request_recheck();
+                self.membership_state.request_recheck();
             }
             if is_membership_change(&entry) || entry.index < *last_member_change {
                 *last_member_change = entry.index;
@@ -357,11 +359,11 @@ impl Replica {
         for round in lane.output.reads_failed.drain(..) {
             work.reads.requeue(round, retry_at);
         }
-        // Only a rejection is handled here, by a retry. Other proposals are answered when they appear in the log.
+        // Retry the proposals that Raft rejected. The others are answered later, when their entries appear in the log.
         for (attempt, outcome) in lane.output.outcomes.drain(..) {
             if let Outcome::Rejected(_) = outcome {
                 work.commands.requeue(attempt, retry_at);
-                self.steering.suspect_removal();
+                self.membership_state.suspect_removal();
             } else {
                 work.commands.mark_untracked_by_raft(attempt);
             }
@@ -381,7 +383,7 @@ impl Replica {
         }
         let requests = std::mem::take(&mut lane.output.snapshots);
         if let Some(index) = last {
-            lane.step(context, Input::Applied { index });
+            lane.step_raft(context, Input::Applied { index });
         }
         for request in requests {
             self.offer_snapshot(context, at, request.to);
@@ -389,8 +391,9 @@ impl Replica {
         self.read_spilled(context, work, at);
     }
 
-    /// Appends empty entries to lagging lanes, because an entry is merged only once all lanes reach its timestamp.
-    /// Followers remind a lagging lane's leader after a while, since it may not receive the lane that is ahead.
+    /// Appends empty entries to the group's idle Raft logs (lanes), since an entry is applied only once every log has
+    /// reached its timestamp. An idle log's leader may not see that another log is ahead, so after a while its
+    /// followers remind it.
     fn advance_idle_lanes(&mut self, context: &mut Context) {
         if self.lanes.len() == 1 {
             return;
@@ -403,17 +406,19 @@ impl Replica {
             let merged = self.merge.point(lane.log).map(|point| point.index);
             lane.raft.note_state(context.now, merged, &mut lane.output);
             let last = lane.raft.last_timestamp();
-            let wanted = self.merge.wanted(lane.log, last).filter(|_| !self.steering.is_removed());
-            let reminder = lane.advance_reminder.take().filter(|&(lacked, _)| lacked > last);
-            let Some(timestamp) = wanted else { continue };
-            if lane.raft.propose(context.now, timestamp, Bytes::new(), &mut lane.output).is_ok() {
+            let wanted =
+                self.merge.wanted(lane.log, last).filter(|_| !self.membership_state.is_removed());
+            let reminder =
+                lane.timestamp_advance_reminder.take().filter(|&(lacked, _)| lacked > last);
+            let Some(target_timestamp) = wanted else { continue };
+            if lane.propose_empty(context.now, target_timestamp) {
                 continue;
             }
             let is_due = reminder.is_some_and(|(_, at)| at <= context.now);
-            let next = (timestamp, context.now + context.heartbeat_interval);
-            lane.advance_reminder = reminder.filter(|_| !is_due).or(Some(next));
+            let next = (target_timestamp, context.now + context.heartbeat_interval);
+            lane.timestamp_advance_reminder = reminder.filter(|_| !is_due).or(Some(next));
             if let Some(leader) = lane.raft.leader().filter(|_| is_due && !lane.is_leader()) {
-                let body = GroupMsg::AdvanceLane { lane: lane.number, timestamp };
+                let body = GroupMsg::AdvanceLane { lane: lane.number, target_timestamp };
                 self.send(context, leader, body);
             }
         }
@@ -423,7 +428,8 @@ impl Replica {
         if self.apply_state.has_backlog() {
             return context.now;
         }
-        // Queued requests that are not backing off wait for a leader or capacity. Either wakes the group, so poll slowly.
+        // Unless they are backing off, queued requests wait for a leader or for free capacity. Both events wake the
+        // group anyway, so retrying once per heartbeat is enough.
         let retry = |has_queued, held_until: Time| match has_queued {
             true if held_until > context.now => held_until,
             true => context.now + context.heartbeat_interval,
@@ -431,8 +437,8 @@ impl Replica {
         };
         let lane_deadline = |lane: &Lane| {
             self.next_tick_at(lane)
-                .min(lane.next_ready_announcement())
-                .min(lane.advance_reminder.map_or(NEVER, |it| it.1))
+                .min(lane.next_ready_to_vote_announcement())
+                .min(lane.timestamp_advance_reminder.map_or(NEVER, |it| it.1))
         };
         [
             retry(work.commands.has_queued(), work.commands.next_send_at()),
@@ -455,7 +461,7 @@ impl Replica {
 
     pub(super) fn close(mut self, reason: &Reason) {
         self.apply_state.abandon_entry(reason);
-        self.steering.fail_waiters(reason);
+        self.membership_state.fail_waiters(reason);
         self.snapshots.close(reason);
     }
 }
@@ -465,6 +471,6 @@ fn learn_addresses(context: &mut Context, entry: &Entry) {
     let change =
         Payload::decode_change(&entry.payload).filter(|_| entry.kind == EntryKind::Command);
     for (node, address) in change.iter().flat_map(|change| change.addresses()) {
-        context.peers.register(context.now, node, address);
+        context.peers.register_address(context.now, node, address);
     }
 }

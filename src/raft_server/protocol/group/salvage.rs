@@ -12,13 +12,13 @@ use crate::protocol::machine::Machine;
 use crate::protocol::payload::Payload;
 use crate::protocol::snapshot::SnapshotHeader;
 
-/// Applies the commands of all lanes, in the merged order, to a machine that was restored from the snapshot.
+/// Merges the group's Raft logs (lanes), and applies their commands to a machine restored from the snapshot.
 pub(super) fn replay_logs(
     machine: &dyn Machine,
     header: &SnapshotHeader,
     logs: Vec<StoredLog>,
 ) -> Result<(), Reason> {
-    let (mut index, mut roster) = (header.commands, header.roster.clone());
+    let (mut index, mut roster) = (header.command_count, header.roster.clone());
     for entry in unapplied_entries(header, logs) {
         match Payload::decode(&entry.payload)? {
             Payload::Commands(commands) => {
@@ -28,9 +28,8 @@ pub(super) fn replay_logs(
                 }
             }
             Payload::MembershipChange(change) => {
-                if let Ok(Some(seen)) =
-                    roster.apply(&change, header.founding.config.lanes, |_| false)
-                {
+                let lanes = header.founding_record.config.lanes;
+                if let Ok(Some(seen)) = roster.apply(&change, lanes, |_| false) {
                     machine.members_changed(&seen, index)?;
                 }
             }
@@ -39,19 +38,18 @@ pub(super) fn replay_logs(
     Ok(())
 }
 
-/// Returns all lanes' command and membership entries after a snapshot, sorted by timestamp.
+/// Returns the command and membership entries after the snapshot in all of the group's logs, by timestamp.
 pub(super) fn unapplied_entries(header: &SnapshotHeader, logs: Vec<StoredLog>) -> Vec<Entry> {
     let lanes = header.cut.lanes.values().zip(logs);
     merge_entries(lanes.flat_map(|(point, log)| {
-        entries_after(&snapshot_meta(&header.founding, point), log.entries)
+        entries_after(&snapshot_meta(&header.founding_record, point), log.entries)
     }))
 }
 
 /// Sorts the command and membership entries by timestamp. `entries` must be ordered by lane, which breaks ties.
 pub(super) fn merge_entries(entries: impl Iterator<Item = Entry>) -> Vec<Entry> {
-    let mut entries: Vec<_> = entries
-        .filter(|entry| entry.kind == EntryKind::Command && !entry.payload.is_empty())
-        .collect();
+    let has_payload = |entry: &Entry| entry.kind == EntryKind::Command && !entry.payload.is_empty();
+    let mut entries: Vec<_> = entries.filter(has_payload).collect();
     // The sort is stable, so entries with equal timestamps stay ordered by lane.
     entries.sort_by_key(|entry| entry.timestamp);
     entries

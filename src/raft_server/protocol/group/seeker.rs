@@ -29,40 +29,40 @@ use crate::protocol::roster::FoundingRecord;
 use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 #[derive(Clone)]
-pub(super) struct Discovery {
+pub(super) struct GroupDiscovery {
     bootstrap: Bootstrap,
     /// The hosts that may be members, because they treated this host as one or appeared in a member list. A host is
     /// removed if it reports not knowing the group.
     possible_members: BTreeSet<Address>,
     /// The founding members that have reported having no stored state for the group.
     uninitialized_founders: BTreeSet<NodeId>,
-    may_create_at: Time,
+    may_create_group_at: Time,
     next_query_at: Time,
     /// The group's settings and membership, once a member has sent a version that includes this host.
     group_info: Option<GroupInfo>,
-    /// The members with which the group continued after this host left, according to this host's tombstone.
-    tombstone_members: Option<Members>,
+    /// The group's remaining members, as this host recorded them when it deleted its replica.
+    members_at_deletion: Option<Members>,
 }
 
 /// The initial state that a server stores before it participates in a group.
-pub(super) struct InitialState {
+pub(super) struct InitialReplicaState {
     /// The header of the empty snapshot that precedes the group's first entry.
     pub header: SnapshotHeader,
-    pub possible_loss: Doubt,
+    pub possible_data_loss: Doubt,
     /// The group's creation settings and membership, as reported by a member. `None` if this server creates it.
     pub group_info: Option<GroupInfo>,
 }
 
-impl Discovery {
+impl GroupDiscovery {
     pub(super) fn new(bootstrap: Bootstrap, hint: Option<Address>) -> Self {
         Self {
             bootstrap,
             possible_members: hint.into_iter().collect(),
             uninitialized_founders: BTreeSet::new(),
-            may_create_at: Time(0),
+            may_create_group_at: Time(0),
             next_query_at: Time(0),
             group_info: None,
-            tombstone_members: None,
+            members_at_deletion: None,
         }
     }
 
@@ -70,35 +70,35 @@ impl Discovery {
         &self.bootstrap
     }
 
-    /// Starts discovery, once the storage is known to be empty except for an optional tombstone.
+    /// Starts looking for the group, once the storage is known to hold at most the tombstone of a deleted replica.
     pub(super) fn begin(
         &mut self,
         context: &Context,
         tombstone: Option<SnapshotHeader>,
     ) -> Result<(), ConfigError> {
-        self.may_create_at = context.after_election_timeouts(1);
+        self.may_create_group_at = context.after_election_timeouts(1);
         let founding = match &self.bootstrap {
             Bootstrap::Create(founding) => founding,
             Bootstrap::Join(contacts) => {
                 return contacts.iter().try_for_each(|it| context.check_address(it));
             }
         };
-        if let Some(SnapshotHeader { founding: charter, roster, .. }) = tombstone
-            && (charter.config == *founding || roster.is_imported())
+        if let Some(SnapshotHeader { founding_record, roster, .. }) = tombstone
+            && (founding_record.config == *founding || roster.is_from_imported_state())
             && roster.voters_not_in(&founding.members).next().is_some()
         {
             self.possible_members.extend(roster.voters_not_in(&founding.members).cloned());
             self.possible_members.remove(&context.config.address);
-            self.tombstone_members = Some(roster.members);
+            self.members_at_deletion = Some(roster.members);
         }
         check_founder(context, &founding.members)
     }
 
-    /// Returns the group's members when this host deleted its copy, if they forbid this host to recreate the group.
+    /// If this host deleted its replica and must not create the group anew, returns the members at the deletion.
     pub(super) fn members_at_deletion(&self, context: &Context) -> Option<&Members> {
         let has_left =
             |members: &Members| members.address(context.node()) != Some(&context.config.address);
-        self.tombstone_members
+        self.members_at_deletion
             .as_ref()
             .filter(|members| has_left(members) || !self.possible_members.is_empty())
     }
@@ -131,14 +131,15 @@ impl Discovery {
             }
             (HostMsg::GroupInfo(description), _) => {
                 let members = &description.roster.members;
-                let is_founder = founding.is_some_and(|it| *it == description.founding.config);
-                match includes_this_host(context, members) {
+                let is_founder =
+                    founding.is_some_and(|it| *it == description.founding_record.config);
+                match is_this_host_a_member(context, members) {
                     Ok(true) => self.group_info = Some(*description),
                     Ok(false) if description.has_converged && is_founder => {
                         return Err(Reason::NotAMember);
                     }
                     Err(error) if description.has_converged => return Err(Reason::Config(error)),
-                    // The sender may lag or be a former member. The group exists, so ask the members that it lists.
+                    // The sender's member list may be outdated, but proves that the group exists. Ask those members.
                     _ => {
                         let addresses = members.all().map(|(_, address)| address);
                         let others = addresses.filter(|it| **it != context.config.address);
@@ -153,20 +154,20 @@ impl Discovery {
     }
 
     /// Sends discovery requests if due. Returns the initial state once the group is discovered or created.
-    pub(super) fn advance(
+    pub(super) fn poll_for_initial_state(
         &mut self,
         context: &mut Context,
         group: GroupId,
-    ) -> Option<InitialState> {
+    ) -> Option<InitialReplicaState> {
         let own = context.node();
         if let Some(description) = self.group_info.take() {
-            let record = description.founding.clone();
-            // If the group may have held elections, an initial voter with empty storage may have lost its votes, and
-            // must not assume that the initial membership is current.
+            let record = description.founding_record.clone();
+            // An initial voter with empty storage may have lost its disk. So if the group may have held elections, it
+            // must assume that it has voted before, and that the membership may have changed since.
             let has_voted =
                 description.may_have_voted && record.config.members.voters.contains_key(&own);
             let doubt = if has_voted { Doubt::Votes } else { Doubt::Blank };
-            return Some(InitialState::new(group, record, doubt, Some(description)));
+            return Some(InitialReplicaState::new(group, record, doubt, Some(description)));
         }
         if let Bootstrap::Create(founding) = &self.bootstrap
             && self.may_create_group(context, &founding.members)
@@ -174,11 +175,11 @@ impl Discovery {
             tracing::info!(node = %own, %group, members = %founding.members, "founding the group");
             let record =
                 FoundingRecord { unique_id: context.random.u64(..), config: founding.clone() };
-            return Some(InitialState::new(group, record, Doubt::Blank, None));
+            return Some(InitialReplicaState::new(group, record, Doubt::Blank, None));
         }
         if context.now >= self.next_query_at {
             self.next_query_at = context.now + Micros(2 * context.heartbeat_interval.0);
-            let (contacts, join): (BTreeSet<&Address>, bool) = match &self.bootstrap {
+            let (contacts, wants_to_join): (BTreeSet<&Address>, bool) = match &self.bootstrap {
                 Bootstrap::Create(founding) => {
                     (founding.members.all().map(|it| it.1).collect(), false)
                 }
@@ -187,7 +188,8 @@ impl Discovery {
             let callers = self.possible_members.iter().filter(|caller| !contacts.contains(caller));
             for address in contacts.iter().copied().chain(callers) {
                 if *address != context.config.address {
-                    context.outbox.send_to_address(address, group, &HostMsg::Discover { join });
+                    let query = HostMsg::Discover { wants_to_join };
+                    context.outbox.send_to_address(address, group, &query);
                 }
             }
             for address in context.peers.addresses().filter(|it| !contacts.contains(it)) {
@@ -197,8 +199,8 @@ impl Discovery {
         None
     }
 
-    /// Returns the initial members, and their voters that have not responded. Both are empty when joining a group.
-    pub(super) fn founders(&self, own: NodeId) -> (Members, Vec<NodeId>) {
+    /// Returns a new group's initial members, and the voters yet to respond. Both are empty if this host is joining.
+    pub(super) fn founders_and_silent_voters(&self, own: NodeId) -> (Members, Vec<NodeId>) {
         let Bootstrap::Create(InitialConfig { members, .. }) = &self.bootstrap else {
             return (Members::default(), Vec::new());
         };
@@ -217,19 +219,19 @@ impl Discovery {
             && voters.all(|voter| self.uninitialized_founders.contains(voter))
             && self.possible_members.is_empty()
             && self.members_at_deletion(context).is_none()
-            && context.now >= self.may_create_at
+            && context.now >= self.may_create_group_at
     }
 }
 
-/// Checks the members of a new group.
+/// Checks that a new group's initial members include this host, and that all their addresses are valid.
 pub(super) fn check_founder(context: &Context, members: &Members) -> Result<(), ConfigError> {
-    if !includes_this_host(context, members)? {
+    if !is_this_host_a_member(context, members)? {
         return Err(ConfigError::NotAFounder { node: context.node(), members: members.clone() });
     }
     members.all().try_for_each(|(_, address)| context.check_address(address))
 }
 
-fn includes_this_host(context: &Context, members: &Members) -> Result<bool, ConfigError> {
+fn is_this_host_a_member(context: &Context, members: &Members) -> Result<bool, ConfigError> {
     let (node, own) = (context.node(), &context.config.address);
     match members.address(node) {
         Some(listed) if listed != own => {
@@ -239,21 +241,22 @@ fn includes_this_host(context: &Context, members: &Members) -> Result<bool, Conf
     }
 }
 
-impl InitialState {
+impl InitialReplicaState {
     fn new(
         group: GroupId,
-        founding: FoundingRecord,
-        possible_loss: Doubt,
+        founding_record: FoundingRecord,
+        possible_data_loss: Doubt,
         group_info: Option<GroupInfo>,
     ) -> Self {
-        let (roster, cut) = (founding.first_roster(), Cut::first(founding.log_ids(group)));
+        let (roster, cut) =
+            (founding_record.first_roster(), Cut::first(founding_record.raft_log_ids(group)));
         let body_kind = SnapshotBodyKind::PLAIN;
-        let header = SnapshotHeader { founding, roster, commands: 0, cut, body_kind };
-        Self { header, possible_loss, group_info }
+        let header = SnapshotHeader { founding_record, roster, command_count: 0, cut, body_kind };
+        Self { header, possible_data_loss, group_info }
     }
 
-    pub(super) fn empty_logs(&self) -> Vec<StoredLog> {
-        let log = StoredLog { doubt: Some(self.possible_loss), ..StoredLog::default() };
+    pub(super) fn new_empty_raft_logs(&self) -> Vec<StoredLog> {
+        let log = StoredLog { doubt: Some(self.possible_data_loss), ..StoredLog::default() };
         vec![log; self.header.cut.lanes.len()]
     }
 }

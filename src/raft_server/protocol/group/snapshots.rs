@@ -1,7 +1,8 @@
-//! Schedules a replica's snapshots, and compacts its lanes once a snapshot is durable.
+//! Schedules a replica's snapshots, and compacts its Raft logs (lanes) once a snapshot is durable.
 //!
-//! A snapshot covers the whole group, at one position of the merged order. Only one is written at a time, taken here or
-//! fetched, and none is older than the last. A lane forgets or skips entries only once the stored snapshot covers them.
+//! A snapshot covers all of the group's logs, up to one position in their merged order. Only one is written at a time,
+//! whether taken here or fetched from a peer, and none is older than the last. A log drops or skips entries only once
+//! the stored snapshot covers them.
 
 use sunstar_base::Index;
 use sunstar_merge::Cut;
@@ -29,7 +30,8 @@ impl Replica {
         self.advance_transfers(context, work);
         let snapshots = &mut self.snapshots;
         let stored = snapshots.stored_snapshot.header.cut.index;
-        for (_, done) in snapshots.waiters.extract_if(.., |(index, _)| *index <= stored) {
+        let requests = &mut snapshots.waiters;
+        for (_, done) in requests.extract_if(.., |(index, _)| *index <= stored) {
             done(Ok(()));
         }
         let is_due = snapshots.is_due(context) && context.now >= snapshots.retry_at;
@@ -37,25 +39,24 @@ impl Replica {
             && (is_due || !snapshots.waiters.is_empty())
             && !self.apply_state.is_mid_entry()
         {
-            snapshots.idle_sync_at = NEVER;
-            snapshots.write_state = SnapshotWriteState::Saving(snapshots.log_bytes);
-            let body_kind = self
-                .machine
-                .stored()
-                .map_or(SnapshotBodyKind::PLAIN, |_| SnapshotBodyKind::StoredByMachine);
-            let (header, records) =
-                (SnapshotHeader { body_kind, ..self.snapshot_header() }, self.machine.checkpoint());
-            work.begin_job(context, |wanted| Job::SaveSnapshot(Box::new(header), records, wanted));
+            snapshots.sync_idle_machine_at = NEVER;
+            snapshots.write_state = SnapshotWriteState::Saving(snapshots.log_bytes_since_snapshot);
+            let on_disk = self.machine.stored().map(|_| SnapshotBodyKind::KeptByOnDiskMachine);
+            let body_kind = on_disk.unwrap_or(SnapshotBodyKind::PLAIN);
+            let header = Box::new(SnapshotHeader { body_kind, ..self.snapshot_header() });
+            let records = self.machine.checkpoint();
+            work.start_io_job(context, |wanted| Job::SaveSnapshot(header, records, wanted));
         }
     }
 
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         assert!(self.can_snapshot(), "the cut would not be that of the state");
-        let (founding, roster, commands) =
-            (self.charter.clone(), self.roster.clone(), self.applied_count);
-        let extra_commands = self.machine.stored().map_or(0, |stored| stored - commands);
-        let body_kind = SnapshotBodyKind::Records { extra_commands };
-        SnapshotHeader { founding, roster, commands, cut: self.merge.cut(), body_kind }
+        let (founding_record, roster, command_count) =
+            (self.founding_record.clone(), self.roster.clone(), self.applied_count);
+        let commands_beyond_header =
+            self.machine.stored().map_or(0, |stored| stored - command_count);
+        let body_kind = SnapshotBodyKind::Records { commands_beyond_header };
+        SnapshotHeader { founding_record, roster, command_count, cut: self.merge.cut(), body_kind }
     }
 
     pub(super) fn can_snapshot(&self) -> bool {
@@ -75,7 +76,7 @@ impl Replica {
         report: JobResult,
     ) -> Result<(), Reason> {
         let written = match report {
-            JobResult::Save(saved) => saved.map(|snapshot| (snapshot, None)),
+            JobResult::SaveSnapshot(saved) => saved.map(|snapshot| (snapshot, None)),
             JobResult::ReceiveSnapshot(received) => {
                 received.map(|(snapshot, machine)| (snapshot, Some(machine)))
             }
@@ -92,11 +93,11 @@ impl Replica {
                 self.on_spilled(context, at, spill);
                 return Ok(());
             }
-            JobResult::ReadSpill(at, request, entries) => {
-                self.spill_read_completed(context, at, request, entries);
+            JobResult::ReadSpilledEntries(at, request, entries) => {
+                self.on_spilled_entries_read(context, at, request, entries);
                 return Ok(());
             }
-            JobResult::Load(_) | JobResult::RemoveSnapshot(_) => {
+            JobResult::LoadGroup(_) | JobResult::RemoveSnapshot(_) => {
                 unreachable!("a replica asks for neither")
             }
         };
@@ -104,7 +105,7 @@ impl Replica {
         match written {
             Ok((snapshot, machine)) => {
                 if let SnapshotWriteState::Saving(covered) = writing {
-                    self.snapshots.log_bytes -= covered;
+                    self.snapshots.log_bytes_since_snapshot -= covered;
                     self.snapshots.counts.taken += 1;
                 }
                 self.adopt_snapshot(context, work, snapshot, machine);
@@ -139,11 +140,11 @@ impl Replica {
             machine.install();
             self.snapshots.counts.installed += 1;
             self.apply_state.abandon_entry(&Reason::SnapshotInstalled);
-            (self.applied_count, self.roster) = (header.commands, header.roster.clone());
-            self.snapshots.log_bytes = 0;
+            (self.applied_count, self.roster) = (header.command_count, header.roster.clone());
+            self.snapshots.log_bytes_since_snapshot = 0;
             for lane in &mut self.lanes {
-                lane.merged_config =
-                    snapshot_meta(&self.charter, &header.cut.lanes[&lane.log]).configuration;
+                let meta = snapshot_meta(&self.founding_record, &header.cut.lanes[&lane.log]);
+                lane.config_at_last_merged_entry = meta.configuration;
             }
             self.roster_changed(context);
             work.commands.snapshot_installed();
@@ -161,10 +162,8 @@ impl Replica {
     /// output must be empty.
     pub(super) fn skip_to_snapshot(&mut self, context: &mut Context, at: usize) -> bool {
         let lane = &mut self.lanes[at];
-        let snapshot = snapshot_meta(
-            &self.charter,
-            &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log],
-        );
+        let point = &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log];
+        let snapshot = snapshot_meta(&self.founding_record, point);
         let (index, term) = (snapshot.index, snapshot.term);
         if !lane.raft.wants_snapshot(index) {
             return false;
@@ -176,50 +175,48 @@ impl Replica {
         let any_peer =
             members.chain(lane.raft.configuration().members()).find(|&it| it != context.node());
         let from = lane.raft.leader().or(any_peer).unwrap_or(context.node());
-        lane.step(context, Input::SnapshotInstalled { from, snapshot });
-        // Do not rewrite the entries that Raft keeps: they are already stored, and a torn reset-and-rewrite would lose
-        // them.
+        lane.step_raft(context, Input::SnapshotInstalled { from, snapshot });
+        // Do not write the entries after the snapshot again. They are already on disk, and a crash between resetting
+        // the log and rewriting them would lose them.
         lane.output.entries.clear();
         let record = if follows { Record::Trim(index) } else { Record::Reset { index, term } };
         context.journal.stage(lane.log, record);
-        self.steering.request_recheck();
+        self.membership_state.request_recheck();
         true
     }
 
     fn compact(&mut self, context: &mut Context, work: &mut Backlog, at: usize, previous: &Cut) {
         let lane = &self.lanes[at];
-        let snapshot = snapshot_meta(
-            &self.charter,
-            &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log],
-        );
-        // A lane is still behind the snapshot only if this server is its deposed leader. It is offered a snapshot after
-        // it steps down.
+        let point = &self.snapshots.stored_snapshot.header.cut.lanes[&lane.log];
+        let snapshot = snapshot_meta(&self.founding_record, point);
+        // Skip a log that has not reached the snapshot's index. That happens only if this server is the log's deposed
+        // leader, which is offered a snapshot once it steps down.
         if snapshot.index > lane.raft.applied_index() {
             return;
         }
         let followers =
             lane.raft.configuration().members().filter(|&it| self.can_reach(context, it));
         let slowest = followers.filter_map(|node| lane.raft.match_index(node)).min();
-        // A lagging follower may still need the entries after the previous snapshot, or after the one that it is fetching.
+        // Keep entries for lagging followers: back to the previous snapshot at most, or to one that is being fetched.
         let lagging = slowest.map(|index| index.max(previous.lanes[&lane.log].index));
         let fetching = self.retention_index(context, lane);
         let is_on_disk = self.machine.stored().is_some();
-        // With an on-disk state machine, keep the snapshot's last entry in memory, because the next snapshot transfer
-        // may need to move the log to disk from that entry on.
+        // With an on-disk state machine, do not free the last entry that the snapshot covers. The next snapshot
+        // transfer may have to spill the in-memory log to disk, starting with that entry.
         let last_freed = Index(snapshot.index.0.saturating_sub(is_on_disk.into()));
         let trailing = retained_tail_start(lane, snapshot.index, log_bytes_per_group(context) / 4)
             .min(last_freed);
         let keep_from = fetching.into_iter().chain(lagging).fold(trailing, Index::min).next();
         context.journal.stage(lane.log, Record::Trim(snapshot.index));
-        self.lanes[at].step(context, Input::Compacted { snapshot, keep_from });
+        self.lanes[at].step_raft(context, Input::Compacted { snapshot, keep_from });
         if is_on_disk && fetching.is_some() {
-            self.spill(context, work, at, trailing);
+            self.spill_entries_to_disk(context, work, at, trailing);
         }
     }
 }
 
-/// Returns the index that precedes about `bytes` of entries up to `index`. Those entries stay in memory, so that a
-/// slightly lagging follower needs no snapshot.
+/// Walks back from `index` over about `bytes` of entries, and returns the index reached. The entries after it stay in
+/// memory, so that a slightly lagging follower needs no snapshot.
 fn retained_tail_start(lane: &Lane, mut index: Index, mut bytes: u64) -> Index {
     while let Some(left) = lane.raft.entry(index).and_then(|it| bytes.checked_sub(it.cost() as u64))
     {

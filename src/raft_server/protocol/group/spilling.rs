@@ -12,12 +12,12 @@ use crate::parts::Spill;
 use crate::protocol::context::Context;
 use crate::protocol::jobs::Job;
 
-/// The minimum size of entries spilled at once, because each spill may hold a file open.
+/// The fewest bytes of log entries moved from memory to disk at once, as each such move may keep a file open.
 const SPILL_BYTES_MIN: u64 = 8 << 20;
 
 impl Replica {
-    /// Starts moving a lane's entries up to `last` from memory to disk, if they are large enough for a file.
-    pub(super) fn spill(
+    /// Starts moving the entries up to `last` of log number `at` from memory to disk, if there are enough for a file.
+    pub(super) fn spill_entries_to_disk(
         &mut self,
         context: &mut Context,
         work: &mut Backlog,
@@ -33,7 +33,7 @@ impl Replica {
             && lane.spilled_entries.range_in_flight.is_none()
             && !context.journal.is_disk_full()
         {
-            work.begin_job(context, |_| Job::Spill(at, entries().cloned().collect()));
+            work.start_io_job(context, |_| Job::SpillEntries(at, entries().cloned().collect()));
             lane.spilled_entries.range_in_flight =
                 Some(SpilledRange { indexes: first..=last, bytes });
         }
@@ -50,12 +50,12 @@ impl Replica {
             let keep_from = run.indexes.end().next();
             lane.spilled_entries.stored_ranges.push_back((run, spill.into()));
             let stored_from = lane.spilled_entries.first_index();
-            lane.step(context, Input::Evicted { keep_from, stored_from });
+            lane.step_raft(context, Input::Evicted { keep_from, stored_from });
         }
     }
 
-    /// Drops the spilled entries that no lagging member needs, or all of them if the disk is full.
-    pub(super) fn drop_spills(&mut self, context: &Context) {
+    /// Drops the entries spilled to disk that no lagging member needs any more, or all of them if the disk is full.
+    pub(super) fn prune_spilled_entries(&mut self, context: &Context) {
         for at in 0..self.lanes.len() {
             while let Some((run, _)) = self.lanes[at].spilled_entries.stored_ranges.front()
                 && (context.journal.is_disk_full()
@@ -67,25 +67,26 @@ impl Replica {
                 lane.spilled_entries.stored_ranges.pop_front();
                 let (keep_from, stored_from) =
                     (lane.raft.first_index(), lane.spilled_entries.first_index());
-                lane.step(context, Input::Evicted { keep_from, stored_from });
+                lane.step_raft(context, Input::Evicted { keep_from, stored_from });
             }
         }
     }
 
-    /// Starts reading the spilled entries that a lane needs to send.
+    /// Starts reading back the entries of log `at` that were moved out of memory, to send them to lagging members.
     pub(super) fn read_spilled(&mut self, context: &mut Context, work: &mut Backlog, at: usize) {
         for request in std::mem::take(&mut self.lanes[at].output.entries_wanted) {
             let spills = &self.lanes[at].spilled_entries.stored_ranges;
             match spills.iter().find(|(run, _)| run.indexes.contains(&request.from)) {
                 Some((_, spill)) => {
-                    work.begin_job(context, |_| Job::ReadSpill(at, request, spill.clone()));
+                    let job = Job::ReadSpilledEntries(at, request, spill.clone());
+                    work.start_io_job(context, |_| job);
                 }
-                None => self.spill_read_completed(context, at, request, Vec::new()),
+                None => self.on_spilled_entries_read(context, at, request, Vec::new()),
             }
         }
     }
 
-    pub(super) fn spill_read_completed(
+    pub(super) fn on_spilled_entries_read(
         &mut self,
         context: &Context,
         at: usize,
@@ -93,6 +94,6 @@ impl Replica {
         entries: Vec<Entry>,
     ) {
         self.lanes[at]
-            .step(context, Input::EntriesRead { to: request.to, from: request.from, entries });
+            .step_raft(context, Input::EntriesRead { to: request.to, from: request.from, entries });
     }
 }

@@ -12,7 +12,7 @@ use crate::protocol::context::Context;
 
 impl Replica {
     pub(super) fn status(&self, context: &Context) -> Status {
-        let members = self.newest_membership().members.clone();
+        let members = self.newest_roster().members.clone();
         let configurations = self.lanes.iter().map(|lane| lane.raft.configuration());
         let voters: BTreeSet<NodeId> =
             configurations.flat_map(|it| it.voters.iter().chain(&it.outgoing)).copied().collect();
@@ -22,18 +22,18 @@ impl Replica {
             group: self.id,
             phase: self.phase(),
             voters: voters.into_iter().collect(),
-            is_changing: !self.members_converged(),
+            is_changing: !self.has_membership_converged(),
             unreachable: nodes.filter(|&node| !self.can_reach(context, node)).collect(),
             members,
             lanes: self.lanes.iter().map(Lane::status).collect(),
             applied: self.applied_count,
-            snapshot: self.snapshots.stored_snapshot.header.commands,
+            snapshot: self.snapshots.stored_snapshot.header.command_count,
         }
     }
 
     pub(super) fn phase(&self) -> Phase {
         let is_in_doubt = self.lanes.iter().any(|lane| lane.raft.doubt().is_some());
-        match (self.steering.is_removed(), is_in_doubt || self.awaits_founders()) {
+        match (self.membership_state.is_removed(), is_in_doubt || self.awaits_founders()) {
             (true, _) => Phase::Removed,
             (false, true) => Phase::CatchingUp,
             (false, false) => Phase::Serving,
@@ -44,14 +44,12 @@ impl Replica {
         let mut followers = Vec::new();
         for lane in &self.lanes {
             for node in lane.raft.configuration().members().filter(|&node| node != context.node()) {
-                followers.extend(lane.raft.lag(node).map(|lag| FollowerMetrics {
-                    lane: lane.number,
-                    node,
-                    lag,
-                    is_reachable: self.can_reach(context, node),
-                    is_fetching:
-                        self.snapshots.outgoing.get(&node).is_some_and(|it| !it.is_complete()),
-                }));
+                let Some(lag) = lane.raft.lag(node) else { continue };
+                let is_reachable = self.can_reach(context, node);
+                let outgoing = self.snapshots.outgoing.get(&node);
+                let is_fetching = outgoing.is_some_and(|it| !it.is_complete());
+                let lane = lane.number;
+                followers.push(FollowerMetrics { lane, node, lag, is_reachable, is_fetching });
             }
         }
         let counts = &self.snapshots.counts;

@@ -8,7 +8,7 @@ use crate::api::events::Event;
 use crate::api::members::Members;
 use crate::api::status::Phase;
 
-pub(super) struct Subscriber {
+pub(super) struct GroupEventSubscriber {
     events: mpsc::Sender<Event>,
     phase: Option<Phase>,
     members: Option<(Members, bool)>,
@@ -16,7 +16,7 @@ pub(super) struct Subscriber {
     leaders: Vec<Option<(NodeId, u64)>>,
 }
 
-impl Subscriber {
+impl GroupEventSubscriber {
     pub(super) fn new(events: mpsc::Sender<Event>) -> Self {
         Self { events, phase: None, members: None, leaders: Vec::new() }
     }
@@ -34,7 +34,7 @@ impl Subscriber {
         }
         let Some(replica) = replica else { return Some(()) };
         let (members, is_changing) =
-            (&replica.newest_membership().members, !replica.members_converged());
+            (&replica.newest_roster().members, !replica.has_membership_converged());
         if self.members.as_ref().is_none_or(|last| (&last.0, last.1) != (members, is_changing)) {
             self.events.try_send(Event::Members { members: members.clone(), is_changing }).ok()?;
             self.members = Some((members.clone(), is_changing));

@@ -1,8 +1,8 @@
-//! The time with which a leader stamps entries.
+//! The clock from which a leader takes the timestamps of log entries.
 //!
-//! Timestamps never decrease, so one from a wrong wall clock would freeze a log time that only read the wall clock.
-//! This clock continues from the last timestamp. It follows the median of the voters' wall clocks: forwards at once,
-//! and backwards by running a little slow.
+//! Timestamps never decrease, so with a plain wall clock one timestamp far in the future would stop time until then.
+//! This clock instead keeps running from the last timestamp. It follows the median of the voters' wall clocks: it jumps
+//! forwards if it is behind, and runs a little slow if it is ahead.
 
 use sunstar_base::WallTime;
 use sunstar_raft::hosting::lower_middle;
@@ -17,7 +17,8 @@ impl Replica {
         let last =
             self.lanes.iter().map(|lane| lane.raft.last_timestamp()).max().unwrap_or_default();
         self.clock.observe(context.now, last);
-        // Only leaders adjust the log clock, because a follower may lack the voters' clock readings and keep a wrong time.
+        // Only a leader syncs the clock for entry timestamps with the voters' wall clocks. A follower may lack their
+        // readings, and would then adopt a wrong time and keep it.
         if context.now >= self.clock_sync_at && self.lanes.iter().any(Lane::is_leader) {
             let voters = &self.lanes[0].raft.configuration().voters;
             let mut others = voters.iter().copied().filter(|&node| node != context.node());

@@ -1,7 +1,7 @@
 //! Moves a snapshot to a follower that lacks entries which its leader no longer has.
 //!
 //! ```text
-//!   leader ──SnapshotOffer──▶ follower ──FetchChunk(n)──▶ leader ──Chunk(n)──▶ follower ──FetchChunk(n + 1)──▶ …
+//!   leader ──SnapshotOffer──▶ follower ──FetchSnapshotChunk(n)──▶ leader ──SnapshotChunk(n)──▶ follower ──▶ …
 //! ```
 //! The follower pulls, so it sets the pace, and a lost frame costs only a repeated fetch. Raft repeats the offer until
 //! the follower has caught up, so either side may abandon a transfer silently. A side with a slow link or state machine
@@ -15,22 +15,22 @@ use sunstar_raft::Input;
 use super::lane::Lane;
 use super::pending_work::Backlog;
 use super::replica::Replica;
-use super::state::snapshots::SnapshotWriteState;
+use super::state::snapshots::SnapshotWriteState::{FetchCancelled, Fetching, Idle};
 use super::state::transfers::{IDLE_ELECTION_TIMEOUTS_MAX, IncomingSnapshot, OutgoingSnapshot};
 use crate::api::error::Reason;
 use crate::parts::CHUNK_BYTES_MAX;
 use crate::protocol::context::Context;
 use crate::protocol::frame::GroupMsg;
-use crate::protocol::jobs::{Job, Pipe};
+use crate::protocol::jobs::{Job, SnapshotChunkPipe};
 use crate::protocol::link::DedupKey;
 use crate::protocol::snapshot::{SnapshotBodyKind, SnapshotHeader};
 
 impl Replica {
     pub(super) fn offer_snapshot(&self, context: &mut Context, at: usize, to: NodeId) {
-        let (lane, cut) = (&self.lanes[at], &self.snapshots.stored_snapshot.header.cut);
-        let lane_index = cut.lanes[&lane.log].index;
-        let offer =
-            GroupMsg::SnapshotOffer { lane: lane.number, lane_index, merged_index: cut.index };
+        let Lane { number: lane, log, .. } = self.lanes[at];
+        let cut = &self.snapshots.stored_snapshot.header.cut;
+        let lane_index = cut.lanes[&log].index;
+        let offer = GroupMsg::SnapshotOffer { lane, lane_index, merged_index: cut.index };
         self.send(context, to, offer);
     }
 
@@ -50,15 +50,15 @@ impl Replica {
         self.drain_output(context, work);
         self.skip_to_snapshot(context, at);
         if !self.lanes[at].raft.wants_snapshot(lane_index) {
-            return self.lanes[at].step(context, Input::SnapshotRefused { from });
+            return self.lanes[at].step_raft(context, Input::SnapshotRefused { from });
         }
-        if matches!(self.snapshots.write_state, SnapshotWriteState::Idle)
+        if matches!(self.snapshots.write_state, Idle)
             && merged_index > self.merge.index()
             && context.now >= self.snapshots.retry_at
             && context.transfers.may_receive()
         {
             let transfer_id = context.random.u64(..);
-            self.snapshots.write_state = SnapshotWriteState::Fetching(IncomingSnapshot {
+            self.snapshots.write_state = Fetching(IncomingSnapshot {
                 from,
                 transfer_id,
                 next_chunk: 0,
@@ -79,9 +79,7 @@ impl Replica {
         number: (u64, u64),
         bytes: &[u8],
     ) -> Result<(), Reason> {
-        let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state else {
-            return Ok(());
-        };
+        let Fetching(fetching) = &mut self.snapshots.write_state else { return Ok(()) };
         let is_next = number == (fetching.transfer_id, fetching.next_chunk)
             && fetching.silent_since.is_some();
         if !is_next || bytes.len() > CHUNK_BYTES_MAX {
@@ -90,31 +88,31 @@ impl Replica {
         (fetching.next_chunk, fetching.silent_since) = (fetching.next_chunk + 1, None);
         fetching.is_complete = bytes.is_empty();
         if let Some(pipe) = &fetching.chunk_pipe {
-            if fetching.merged_index <= self.merge.index() && self.machine.stored().is_some() {
-                // The applied log has reached the snapshot's index, so loading the snapshot would roll an on-disk
-                // machine back.
-                self.snapshots.write_state = SnapshotWriteState::FetchCancelled;
+            let has_caught_up = fetching.merged_index <= self.merge.index();
+            if has_caught_up && self.machine.stored().is_some() {
+                // Cancel the download: the log has caught up, so the snapshot would roll an on-disk state machine back.
+                self.snapshots.write_state = FetchCancelled;
             } else {
                 pipe.push(bytes.to_vec());
             }
             return Ok(());
         }
         let header = SnapshotHeader::decode(bytes)?;
-        let is_newer = header.founding == self.charter
+        let is_newer = header.founding_record == self.founding_record
             && header.cut.newest.base() == self.id
             && header.cut.index > self.merge.index();
-        // Only an on-disk machine can load a state that is newer than its snapshot header, because it skips applied
-        // commands.
-        let is_usable = matches!(header.body_kind, SnapshotBodyKind::Records { extra_commands } if extra_commands == 0 || self.machine.stored().is_some());
+        // The snapshot's data may include commands beyond its log position. Only an on-disk state machine can use such
+        // a snapshot, because it skips those commands when the log is replayed.
+        let is_usable = matches!(header.body_kind, SnapshotBodyKind::Records { commands_beyond_header } if commands_beyond_header == 0 || self.machine.stored().is_some());
         if !is_newer || !is_usable || !context.transfers.may_receive() {
-            self.snapshots.write_state = SnapshotWriteState::Idle;
+            self.snapshots.write_state = Idle;
             return Ok(());
         }
-        let (ours, theirs) = Pipe::pair();
+        let (ours, theirs) = SnapshotChunkPipe::pair();
         (fetching.chunk_pipe, fetching.merged_index) = (Some(ours), header.cut.index);
-        context.transfers.receiving.push(self.id);
+        context.transfers.receiving_groups.push(self.id);
         let machine = (self.machine.clone(), context.new_snapshot_id());
-        work.begin_job(context, |_| Job::ReceiveSnapshot(Box::new(header), machine, theirs));
+        work.start_io_job(context, |_| Job::ReceiveSnapshot(Box::new(header), machine, theirs));
         Ok(())
     }
 
@@ -128,31 +126,29 @@ impl Replica {
         self.record_fetch_progress(context, from, transfer_id, sequence);
         let sendings = &mut self.snapshots.outgoing;
         if sequence == 0 && sendings.get(&from).is_none_or(|it| it.transfer_id != transfer_id) {
-            let (chunk_pipe, theirs) = Pipe::pair();
+            let (chunk_pipe, theirs) = SnapshotChunkPipe::pair();
             let lane_positions = self.snapshots.stored_snapshot.header.cut.clone();
             let outgoing = OutgoingSnapshot {
                 transfer_id,
                 lane_positions,
                 chunk_pipe,
-                job_pipe: Some(theirs),
+                chunk_sender: Some(theirs),
                 chunks_sent: 0,
                 last_chunk: Vec::new(),
-                is_next_requested: false,
+                is_next_chunk_requested: false,
                 expires_at: context.after_election_timeouts(IDLE_ELECTION_TIMEOUTS_MAX),
             };
             sendings.insert(from, outgoing);
         }
-        let Some(sending) = sendings.get_mut(&from).filter(|it| it.transfer_id == transfer_id)
-        else {
-            return;
-        };
-        // Only a leader reports the chunk as still being read: if an ex-leader's disk hangs, the follower must try the
-        // new one.
-        let is_reading = sending.is_next_requested
+        let sending = sendings.get_mut(&from).filter(|it| it.transfer_id == transfer_id);
+        let Some(sending) = sending else { return };
+        // Only a leader tells the follower to keep waiting for a chunk that is being read from disk. Otherwise a former
+        // leader with a hung disk would keep the follower from asking the new leader.
+        let is_reading = sending.is_next_chunk_requested
             && !sending.chunk_pipe.is_closed()
             && self.lanes.iter().any(Lane::is_leader);
-        sending.is_next_requested |= sequence == sending.chunks_sent;
-        let chunk_key = DedupKey::Chunk { transfer_id, sequence };
+        sending.is_next_chunk_requested |= sequence == sending.chunks_sent;
+        let chunk_key = DedupKey::SnapshotChunk { transfer_id, sequence };
         if is_reading || context.outbox.is_in_flight(from, chunk_key) {
             self.send(context, from, GroupMsg::ChunkPending { transfer_id });
         } else if sending.chunks_sent.checked_sub(1) == Some(sequence) {
@@ -161,8 +157,8 @@ impl Replica {
     }
 
     /// Resets the fetch timeout, because the sender reports that the next chunk is still pending.
-    pub(super) fn record_chunk_pending(&mut self, context: &Context, transfer: u64) {
-        if let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state
+    pub(super) fn extend_chunk_timeout(&mut self, context: &Context, transfer: u64) {
+        if let Fetching(fetching) = &mut self.snapshots.write_state
             && fetching.transfer_id == transfer
         {
             fetching.silent_since = fetching.silent_since.and(Some(context.now));
@@ -171,16 +167,14 @@ impl Replica {
 
     /// Periodically reports fetch progress to the snapshot's sender and to all lanes' leaders.
     fn send_fetch_progress(&mut self, context: &mut Context) {
-        let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state else {
-            return;
-        };
+        let Fetching(fetching) = &mut self.snapshots.write_state else { return };
         if context.now >= fetching.next_report_at {
             fetching.next_report_at = context.after_election_timeouts(1);
             let IncomingSnapshot { from, transfer_id, next_chunk, .. } = *fetching;
             let followed = self.lanes.iter().filter(|lane| !lane.is_leader());
             let leaders = followed.filter_map(|lane| lane.raft.leader());
             for node in leaders.chain([from]).collect::<BTreeSet<_>>() {
-                let progress = GroupMsg::FetchProgress { transfer_id, chunks: next_chunk };
+                let progress = GroupMsg::FetchProgress { transfer_id, chunk_count: next_chunk };
                 self.send(context, node, progress);
             }
         }
@@ -189,15 +183,14 @@ impl Replica {
     pub(super) fn advance_transfers(&mut self, context: &mut Context, work: &mut Backlog) {
         self.snapshots.outgoing.retain(|_, sending| sending.expires_at > context.now);
         self.expire_lagging_members(context);
-        self.drop_spills(context);
+        self.prune_spilled_entries(context);
         self.send_fetch_progress(context);
-        self.start_send_jobs(context, work);
+        self.start_snapshot_send_jobs(context, work);
         let mut served = Vec::new();
-        for (&node, sending) in
-            self.snapshots.outgoing.iter_mut().filter(|it| it.1.is_next_requested)
-        {
+        let outgoing = self.snapshots.outgoing.iter_mut();
+        for (&node, sending) in outgoing.filter(|it| it.1.is_next_chunk_requested) {
             if let Some(chunk) = sending.chunk_pipe.pop() {
-                (sending.chunks_sent, sending.last_chunk, sending.is_next_requested) =
+                (sending.chunks_sent, sending.last_chunk, sending.is_next_chunk_requested) =
                     (sending.chunks_sent + 1, chunk, false);
                 served.push(node);
             }
@@ -209,7 +202,7 @@ impl Replica {
     }
 
     /// Starts jobs for requested transfers. An in-memory machine sends its stored snapshot; an on-disk one takes a new one.
-    fn start_send_jobs(&mut self, context: &mut Context, work: &mut Backlog) {
+    fn start_snapshot_send_jobs(&mut self, context: &mut Context, work: &mut Backlog) {
         let is_on_disk = self.machine.stored().is_some();
         while context.transfers.may_send()
             && (!is_on_disk || self.can_snapshot())
@@ -217,7 +210,7 @@ impl Replica {
                 .snapshots
                 .outgoing
                 .values_mut()
-                .find_map(|it| Some((it.job_pipe.take()?, &mut it.lane_positions)))
+                .find_map(|it| Some((it.chunk_sender.take()?, &mut it.lane_positions)))
         {
             let stored = &self.snapshots.stored_snapshot.header;
             *cut = if is_on_disk { self.merge.cut() } else { stored.cut.clone() };
@@ -225,25 +218,22 @@ impl Replica {
                 (Box::new(self.snapshot_header()), self.machine.snapshot(context.new_snapshot_id()))
             });
             self.snapshots.counts.sent += 1;
-            context.transfers.sending.push(self.id);
-            work.begin_job(context, |_| Job::SendSnapshot(taken, pipe));
+            context.transfers.sending_groups.push(self.id);
+            work.start_io_job(context, |_| Job::SendSnapshot(taken, pipe));
         }
     }
 
     fn send_last_chunk(&self, context: &mut Context, to: NodeId) {
-        let OutgoingSnapshot { transfer_id, chunks_sent, last_chunk, .. } =
-            &self.snapshots.outgoing[&to];
+        let OutgoingSnapshot { transfer_id, chunks_sent, ref last_chunk, .. } =
+            self.snapshots.outgoing[&to];
         let sequence = chunks_sent - 1;
-        let chunk = GroupMsg::Chunk { transfer_id: *transfer_id, sequence, bytes: last_chunk };
+        let chunk = GroupMsg::SnapshotChunk { transfer_id, sequence, bytes: last_chunk };
         self.send(context, to, chunk);
     }
 
     fn fetch_next_chunk(&mut self, context: &mut Context) {
-        let SnapshotWriteState::Fetching(fetching) = &mut self.snapshots.write_state else {
-            return;
-        };
-        let (from, transfer_id, sequence) =
-            (fetching.from, fetching.transfer_id, fetching.next_chunk);
+        let Fetching(fetching) = &mut self.snapshots.write_state else { return };
+        let IncomingSnapshot { from, transfer_id, next_chunk: sequence, .. } = *fetching;
         let is_busy = fetching.is_complete
             || fetching.chunk_pipe.as_ref().is_some_and(|it| !it.has_capacity());
         let is_repeat = fetching.silent_since.is_some();
@@ -257,8 +247,7 @@ impl Replica {
         fetching.retry_at = context.now + silence.max(context.election_timeout).min(left);
         let has_job = fetching.chunk_pipe.is_some();
         if left.0 == 0 || is_repeat && !self.can_reach(context, from) {
-            self.snapshots.write_state =
-                if has_job { SnapshotWriteState::FetchCancelled } else { SnapshotWriteState::Idle };
+            self.snapshots.write_state = if has_job { FetchCancelled } else { Idle };
         } else {
             self.send(context, from, GroupMsg::FetchChunk { transfer_id, sequence });
         }

@@ -11,11 +11,11 @@ use crate::state::fixtures::initial_map;
 use crate::state::snapshots::stream::SnapshotStream;
 use crate::{Effects, Input, Reactor, ReactorConfig, Recovered};
 
-const G1: GroupId = GroupId(1);
-const G2: GroupId = GroupId(2);
+const GROUP_1: GroupId = GroupId(1);
+const GROUP_2: GroupId = GroupId(2);
 const LEADER: NodeId = NodeId(2);
 const TERM: Term = Term(3);
-const TRANSFER: u64 = 7;
+const TRANSFER_ID: u64 = 7;
 /// The most bytes restored in one event-loop turn. A chunk may exceed its nominal size by one record.
 const TURN_BYTES_MAX: u64 = (BYTES_PER_TURN + CHUNK_BYTES + (1 << 10)) as u64;
 
@@ -25,24 +25,24 @@ fn config() -> ReactorConfig {
         node: NodeId(1),
         incarnation: Incarnation(1),
         core: CoreId(0),
-        smp: 1,
+        core_count: 1,
         shard_map: initial_map(3, 2),
         seed: 1,
-        wall_offset: 0,
+        wall_clock_offset_us: 0,
         election_timeout: Micros::from_secs(1),
         heartbeat_interval: Micros::from_millis(100),
         lease: None,
         segment_bytes: 8 << 20,
-        log_salt_seed: 1,
+        segment_salt_seed: 1,
         log_writes_in_flight_max: 2,
         live_segments_max: 4,
-        entries_memory_max: 1 << 20,
+        entry_cache_bytes_max: 1 << 20,
         memory_max: 1 << 30,
         slot_chunk_bytes: 256 << 10,
     }
 }
 
-/// A follower in its first term, of two groups that another node leads.
+/// A test node that is a follower in two groups. Another node leads both.
 struct Follower {
     reactor: Reactor,
     now: Time,
@@ -53,10 +53,11 @@ impl Follower {
         let now = Time(1_000_000);
         let reactor = Reactor::new(now, config(), Recovered::default()).expect("an empty disk");
         let mut follower = Self { reactor, now };
-        let (incarnation, is_first, smp) = (Incarnation(2), true, 1);
-        follower.reactor.step(now, Input::NodeUp { node: LEADER, incarnation, is_first, smp });
+        let (incarnation, is_first_incarnation, core_count) = (Incarnation(2), true, 1);
+        let node_up = Input::NodeUp { node: LEADER, incarnation, is_first_incarnation, core_count };
+        follower.reactor.step(now, node_up);
         let heartbeat = || PeerBody::Heartbeat { commit_index: Index(0), round: 0 };
-        follower.receive_batch(LEADER, TERM, &[(G1, heartbeat()), (G2, heartbeat())]);
+        follower.receive_batch(LEADER, TERM, &[(GROUP_1, heartbeat()), (GROUP_2, heartbeat())]);
         follower.run_turn();
         follower
     }
@@ -74,7 +75,7 @@ impl Follower {
 
     fn receive_chunks(&mut self, group: GroupId, chunks: &[(u64, Vec<u8>, bool)]) {
         for (offset, data, last) in chunks {
-            let (transfer, index, term) = (TRANSFER, Index(9), Term(2));
+            let (transfer, index, term) = (TRANSFER_ID, Index(9), Term(2));
             let (offset, last) = (*offset, *last);
             let body = PeerBody::SnapshotChunk { transfer, index, term, offset, last, data };
             self.receive_batch(LEADER, TERM, &[(group, body)]);
@@ -93,16 +94,16 @@ impl Follower {
         &self.reactor.host.replicas[self.reactor.host.index_of(group).expect("it is here")]
     }
 
-    fn receiving(&self, group: GroupId) -> &SnapshotReceiver {
-        self.replica(group).download.receiver.as_ref().expect("a snapshot is on its way")
+    fn snapshot_receiver(&self, group: GroupId) -> &SnapshotReceiver {
+        self.replica(group).incoming_snapshot.receiver.as_ref().expect("a snapshot is on its way")
     }
 
     fn restored_bytes(&self, group: GroupId) -> u64 {
-        self.receiving(group).restored_bytes
+        self.snapshot_receiver(group).restored_bytes
     }
 
     fn waits_to_be_installed(&self, group: GroupId) -> bool {
-        self.receiving(group).state_bytes > 0
+        self.snapshot_receiver(group).state_bytes > 0
     }
 }
 
@@ -116,7 +117,7 @@ fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
         let operation = Operation::Put { key: key.as_bytes(), value: &[1; 60] };
         let command = Command { sequence: Sequence(number), operation };
         let mut batch = machine.begin_batch(session, Sequence(number)).expect("open");
-        batch.apply(Position { index: Index(9), position: 0 }, Some(command));
+        batch.apply(Position { index: Index(9), within_entry: 0 }, Some(command));
     }
     let (cluster, core) = (ClusterId(1), CoreId(0));
     let identity = wal::LogOwner { cluster, node: LEADER, incarnation: Incarnation(2), core };
@@ -136,38 +137,39 @@ fn snapshot_chunks(group: GroupId) -> Vec<(u64, Vec<u8>, bool)> {
 
 #[test]
 fn each_turn_restores_one_chunk_and_schedules_the_next() {
-    let (mut follower, chunks) = (Follower::new(), snapshot_chunks(G1));
+    let (mut follower, chunks) = (Follower::new(), snapshot_chunks(GROUP_1));
     let bytes: u64 = chunks.iter().map(|chunk| chunk.1.len() as u64).sum();
     assert!(chunks.len() > 6 && bytes > 6 * BYTES_PER_TURN as u64, "{} pieces", chunks.len());
-    follower.receive_chunks(G1, &chunks);
+    follower.receive_chunks(GROUP_1, &chunks);
     let mut turns = 0;
-    while !follower.waits_to_be_installed(G1) {
-        let before = follower.restored_bytes(G1);
+    while !follower.waits_to_be_installed(GROUP_1) {
+        let before = follower.restored_bytes(GROUP_1);
         follower.run_turn();
         turns += 1;
-        let restored = follower.restored_bytes(G1) - before;
+        let restored = follower.restored_bytes(GROUP_1) - before;
         assert!(restored > 0 && restored <= TURN_BYTES_MAX, "{restored} bytes in turn {turns}");
-        if !follower.waits_to_be_installed(G1) {
+        if !follower.waits_to_be_installed(GROUP_1) {
             assert_eq!(follower.reactor.deadline(), Time(0), "there is more to do");
-            let replica = follower.replica(G1);
+            let replica = follower.replica(GROUP_1);
             assert_eq!((replica.applied_index(), replica.machine.key_count()), (Index(0), 0));
         }
     }
     assert!(turns > 5, "{turns} turns");
-    assert_eq!(follower.restored_bytes(G1), bytes);
-    assert_eq!(follower.receiving(G1).memory_bytes(), follower.receiving(G1).state_bytes);
+    assert_eq!(follower.restored_bytes(GROUP_1), bytes);
+    let receiver = follower.snapshot_receiver(GROUP_1);
+    assert_eq!(receiver.memory_bytes(), receiver.state_bytes);
 }
 
 #[test]
 fn incoming_snapshots_are_restored_round_robin() {
     let mut follower = Follower::new();
-    for group in [G1, G2] {
+    for group in [GROUP_1, GROUP_2] {
         follower.receive_chunks(group, &snapshot_chunks(group));
     }
-    while !follower.waits_to_be_installed(G1) || !follower.waits_to_be_installed(G2) {
-        let before = follower.restored_bytes(G1) + follower.restored_bytes(G2);
+    while !follower.waits_to_be_installed(GROUP_1) || !follower.waits_to_be_installed(GROUP_2) {
+        let before = follower.restored_bytes(GROUP_1) + follower.restored_bytes(GROUP_2);
         follower.run_turn();
-        let (one, other) = (follower.restored_bytes(G1), follower.restored_bytes(G2));
+        let (one, other) = (follower.restored_bytes(GROUP_1), follower.restored_bytes(GROUP_2));
         assert!(one + other - before <= TURN_BYTES_MAX, "together");
         assert!(one.abs_diff(other) <= TURN_BYTES_MAX, "{one} and {other}");
     }
@@ -175,14 +177,14 @@ fn incoming_snapshots_are_restored_round_robin() {
 
 #[test]
 fn an_aborted_snapshot_is_freed_incrementally() {
-    let (mut follower, chunks) = (Follower::new(), snapshot_chunks(G1));
-    follower.receive_chunks(G1, &chunks[..chunks.len() - 1]);
-    while follower.restored_bytes(G1) < chunks[chunks.len() - 1].0 {
+    let (mut follower, chunks) = (Follower::new(), snapshot_chunks(GROUP_1));
+    follower.receive_chunks(GROUP_1, &chunks[..chunks.len() - 1]);
+    while follower.restored_bytes(GROUP_1) < chunks[chunks.len() - 1].0 {
         follower.run_turn();
     }
     // A vote request of a later term ends the old leader's snapshot transfer.
     let vote = PeerBody::Vote { last_index: Index(9), last_term: Term(3), transfer: true };
-    follower.receive_batch(NodeId(3), Term(4), &[(G1, vote)]);
+    follower.receive_batch(NodeId(3), Term(4), &[(GROUP_1, vote)]);
     let mut steps = Vec::new();
     loop {
         follower.run_turn();
@@ -194,5 +196,5 @@ fn an_aborted_snapshot_is_freed_incrementally() {
     }
     let decreases = steps.windows(2).map(|pair| pair[0] - pair[1]);
     assert!(steps[0] > 10_000 && decreases.max() <= Some(4_096 + 8), "{steps:?}");
-    assert!(follower.replica(G1).download.receiver.is_none());
+    assert!(follower.replica(GROUP_1).incoming_snapshot.receiver.is_none());
 }

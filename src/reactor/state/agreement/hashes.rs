@@ -41,11 +41,11 @@ const REQUEST_SENDS_MAX: u32 = 10;
 #[derive(Debug, Default)]
 pub(crate) struct StateHashes {
     /// The hash request that this replica, as leader, sent last.
-    request: Option<HashRequest>,
+    last_hash_request: Option<StateHashRequest>,
     /// The unapplied index at which the state hash must be recorded. A later request replaces an earlier one.
-    next_hash_index: Option<Index>,
+    next_log_index_to_hash: Option<Index>,
     /// The last recorded state hash, with the index of the entry after which it was taken.
-    last_recorded: Option<(Index, u64)>,
+    last_index_and_hash: Option<(Index, u64)>,
     /// Members that this replica, leading, knows to hold another state than the majority.
     diverged_members: Vec<NodeId>,
     /// The last index at which all responding members had the same hash. Only this replica's own requests advance it.
@@ -56,7 +56,7 @@ pub(crate) struct StateHashes {
 
 /// A leader's request for the members' hashes after one entry.
 #[derive(Debug, Default)]
-struct HashRequest {
+struct StateHashRequest {
     /// The leader's term, at whose end the request expires.
     term: Term,
     /// The entry after which the members note their hashes.
@@ -64,7 +64,7 @@ struct HashRequest {
     /// The number of times that the leader has sent this request.
     send_count: u32,
     /// The hashes that have arrived, by member, the leader's included.
-    hashes: VecMap<NodeId, u64>,
+    hashes_by_member: VecMap<NodeId, u64>,
     /// The members that have no valid hash because they are quarantined.
     quarantined_members: Vec<NodeId>,
     comparison_result: HashComparison,
@@ -101,18 +101,19 @@ impl StateHashes {
         last: Index,
         members: &[NodeId],
     ) -> Option<(Index, Vec<NodeId>)> {
-        let is_open = |request: &HashRequest| {
+        let is_open = |request: &StateHashRequest| {
             request.term == term
                 && request.send_count < REQUEST_SENDS_MAX
                 && members.iter().any(|&member| !request.has_answered(member))
         };
-        if !self.request.as_ref().is_some_and(is_open) {
+        if !self.last_hash_request.as_ref().is_some_and(is_open) {
             if !self.has_unchecked_entries(term, last) {
                 return None;
             }
-            self.request = Some(HashRequest { term, index: last, ..HashRequest::default() });
+            self.last_hash_request =
+                Some(StateHashRequest { term, index: last, ..StateHashRequest::default() });
         }
-        let request = self.request.as_mut().expect("there before, or made above");
+        let request = self.last_hash_request.as_mut().expect("there before, or made above");
         request.send_count += 1;
         let pending = members.iter().copied().filter(|&member| !request.has_answered(member));
         Some((request.index, pending.collect()))
@@ -120,45 +121,46 @@ impl StateHashes {
 
     /// Whether the leader of `term` has entries whose resulting state it has not compared yet.
     pub(crate) fn has_unchecked_entries(&self, term: Term, last: Index) -> bool {
-        self.request.as_ref().is_none_or(|asked| asked.term != term || asked.index < last)
+        self.last_hash_request.as_ref().is_none_or(|asked| asked.term != term || asked.index < last)
     }
 
     /// Drops the last hash request, so that the members are asked again although the log has no new entry.
-    pub(crate) fn clear_request(&mut self) {
-        self.request = None;
+    pub(crate) fn forget_hash_request(&mut self) {
+        self.last_hash_request = None;
     }
 
     /// Requests the state hash at entry `index`, and returns it if it is already known. `applied` is the last applied
     /// index with its state hash.
     pub(crate) fn request_hash(&mut self, index: Index, applied: (Index, u64)) -> Option<u64> {
         if applied.0 == index {
-            self.last_recorded = Some(applied);
+            self.last_index_and_hash = Some(applied);
         }
         if let Some(hash) = self.hash_at(index) {
             return Some(hash);
         }
-        self.next_hash_index = (applied.0 < index).then_some(index);
+        self.next_log_index_to_hash = (applied.0 < index).then_some(index);
         None
     }
 
     #[inline]
     pub(crate) fn needs_hash_at(&self, index: Index) -> bool {
-        self.next_hash_index == Some(index)
+        self.next_log_index_to_hash == Some(index)
     }
 
     pub(crate) fn record_own_hash(&mut self, index: Index, hash: u64) {
-        self.next_hash_index = None;
-        self.last_recorded = Some((index, hash));
+        self.next_log_index_to_hash = None;
+        self.last_index_and_hash = Some((index, hash));
     }
 
     /// Forgets all hashes and hash requests, because the replica's state was replaced.
     pub(crate) fn reset(&mut self) {
-        (self.next_hash_index, self.last_recorded, self.request) = (None, None, None);
+        (self.next_log_index_to_hash, self.last_index_and_hash, self.last_hash_request) =
+            (None, None, None);
     }
 
     /// Returns the last recorded hash, if it was taken after the entry `index`.
     pub(crate) fn hash_at(&self, index: Index) -> Option<u64> {
-        self.last_recorded.filter(|recorded| recorded.0 == index).map(|(_, hash)| hash)
+        self.last_index_and_hash.filter(|recorded| recorded.0 == index).map(|(_, hash)| hash)
     }
 
     /// Records a member's hash, which is `None` for a quarantined member. Returns the result of comparing all hashes if
@@ -171,13 +173,13 @@ impl StateHashes {
         configuration: &Configuration,
         is_up: impl Fn(NodeId) -> bool,
     ) -> Option<HashComparison> {
-        let request = self.request.as_mut().filter(|request| request.index == index)?;
+        let request = self.last_hash_request.as_mut().filter(|request| request.index == index)?;
         match hash {
-            Some(hash) => _ = request.hashes.insert(from, hash),
+            Some(hash) => _ = request.hashes_by_member.insert(from, hash),
             None if request.quarantined_members.contains(&from) => {}
             None => request.quarantined_members.push(from),
         }
-        let comparison = compare_hashes(&request.hashes, configuration);
+        let comparison = compare_hashes(&request.hashes_by_member, configuration);
         let mut expected = configuration.members().filter(|&member| is_up(member));
         let complete = expected.all(|member| request.has_answered(member));
         if comparison == HashComparison::Equal && complete {
@@ -195,7 +197,7 @@ impl StateHashes {
             return None;
         }
         request.comparison_result = comparison.clone();
-        let hashes = request.hashes.clone();
+        let hashes = request.hashes_by_member.clone();
         self.last_mismatch = Some(HashMismatch { index, hashes });
         Some(comparison)
     }
@@ -229,9 +231,9 @@ impl fmt::Display for HashMismatch {
     }
 }
 
-impl HashRequest {
+impl StateHashRequest {
     fn has_answered(&self, member: NodeId) -> bool {
-        self.hashes.contains_key(&member) || self.quarantined_members.contains(&member)
+        self.hashes_by_member.contains_key(&member) || self.quarantined_members.contains(&member)
     }
 }
 

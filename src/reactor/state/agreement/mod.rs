@@ -16,9 +16,9 @@ pub(crate) struct DivergenceState {
     /// The index at which a state hash was recorded, until it is reported to the leader.
     pub unreported_hash_index: Option<Index>,
     /// Whether the replica is in the core's list `HashCheckSchedule::pending_replicas`.
-    pub is_scheduled: bool,
+    pub is_hash_check_scheduled: bool,
     /// Set while the replica's state is known to have diverged, or lacks entries that it needs to continue.
-    pub quarantine: Option<Box<Quarantine>>,
+    pub quarantine: Option<Box<QuarantineState>>,
     /// The backoff state of a diverged replica's requests for its leader's snapshot.
     pub repair_backoff: RepairBackoff,
     /// The comparisons of the replica's state hash with the other members'.
@@ -32,8 +32,8 @@ impl DivergenceState {
 }
 
 /// The repair state of a replica that has diverged, or lacks entries that it needs to continue.
-pub(crate) struct Quarantine {
-    /// The leader's snapshot, durable on this node, until it is caught up and replaces the quarantined state.
+pub(crate) struct QuarantineState {
+    /// The leader's snapshot, already on local disk. Once caught up, it replaces this replica's untrusted state.
     pub repair_snapshot: Option<(SnapshotMeta, PendingInstall)>,
     /// When the group was last seen to have a leader.
     pub leader_seen_at: Time,

@@ -10,19 +10,19 @@
 use sunstar_base::{Micros, Time};
 
 /// The backoff after the first repair attempt, in election timeouts.
-const FIRST_BACKOFF_TIMEOUTS: u64 = 1;
+const FIRST_BACKOFF_IN_TIMEOUTS: u64 = 1;
 
 const BACKOFF_DOUBLINGS_MAX: u32 = 6;
 
 /// The number of attempts that repairing a diverged replica may normally take. Further ones are logged as errors.
-const NORMAL_ATTEMPTS_MAX: u32 = 3;
+const EXPECTED_ATTEMPTS_MAX: u32 = 3;
 
 /// The backoff between a diverged replica's attempts to repair itself from the leader's snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RepairBackoff {
-    /// The number of repair snapshots requested in this quarantine and in those shortly before it.
+    /// How many snapshots this replica has requested to replace its diverged state, including in recent incidents.
     attempts: u32,
-    /// The earliest time of the next request for a repair snapshot. It is postponed while an attempt is in flight.
+    /// When the replica may next ask its leader for a snapshot to repair its state. Postponed during an attempt.
     next_attempt_at: Time,
 }
 
@@ -55,46 +55,47 @@ impl RepairBackoff {
     }
 
     /// Whether repairing the diverged replica has taken more attempts than it normally does.
-    pub(crate) fn needs_attention(&self) -> bool {
-        self.attempts > NORMAL_ATTEMPTS_MAX
+    pub(crate) fn has_too_many_attempts(&self) -> bool {
+        self.attempts > EXPECTED_ATTEMPTS_MAX
     }
 }
 
 /// The pause that follows attempt number `attempts`.
 fn backoff(attempts: u32, timeout: Micros) -> Micros {
     let doublings = attempts.saturating_sub(1).min(BACKOFF_DOUBLINGS_MAX);
-    Micros(timeout.0.saturating_mul(FIRST_BACKOFF_TIMEOUTS << doublings))
+    Micros(timeout.0.saturating_mul(FIRST_BACKOFF_IN_TIMEOUTS << doublings))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TIMEOUT: Micros = Micros(10);
+    const ELECTION_TIMEOUT: Micros = Micros(10);
 
     fn attempt_times(backoff: &mut RepairBackoff, during: std::ops::Range<u64>) -> Vec<u64> {
-        during.filter(|&now| backoff.try_attempt(Time(now), TIMEOUT)).collect()
+        during.filter(|&now| backoff.try_attempt(Time(now), ELECTION_TIMEOUT)).collect()
     }
 
     #[test]
     fn pauses_double_up_to_a_bound() {
         let mut backoff = RepairBackoff::default();
-        backoff.record_quarantine(Time(1_000), TIMEOUT);
+        backoff.record_quarantine(Time(1_000), ELECTION_TIMEOUT);
         let times = attempt_times(&mut backoff, 1_000..4_800);
         let pauses: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
         assert_eq!(pauses, [10, 20, 40, 80, 160, 320, 640, 640, 640, 640]);
-        assert!(backoff.needs_attention());
+        assert!(backoff.has_too_many_attempts());
     }
 
     #[test]
     fn the_backoff_resets_only_after_a_quiet_period() {
         let mut backoff = RepairBackoff::default();
         assert_eq!(attempt_times(&mut backoff, 1_000..1_040), [1_000, 1_010, 1_030]);
-        backoff.record_quarantine(Time(1_100), TIMEOUT);
+        backoff.record_quarantine(Time(1_100), ELECTION_TIMEOUT);
         assert_eq!(attempt_times(&mut backoff, 1_100..1_181), [1_100, 1_180]);
-        backoff.postpone(Time(1_900), TIMEOUT);
-        assert!(!backoff.try_attempt(Time(2_059), TIMEOUT), "what was under way ended just now");
-        backoff.record_quarantine(Time(5_000), TIMEOUT);
+        backoff.postpone(Time(1_900), ELECTION_TIMEOUT);
+        let may_attempt = backoff.try_attempt(Time(2_059), ELECTION_TIMEOUT);
+        assert!(!may_attempt, "what was under way ended just now");
+        backoff.record_quarantine(Time(5_000), ELECTION_TIMEOUT);
         assert_eq!(backoff.attempts(), 0);
     }
 }

@@ -15,7 +15,7 @@ use super::locality::SlotLocalityStats;
 use super::replies::Replies;
 use crate::messages::requests::Waiter;
 use crate::state::movement::state::GroupSlots;
-use crate::state::skipping::SkippedCommands;
+use crate::state::skipping::CommandSkipList;
 
 /// Counts for the status page.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,21 +24,21 @@ pub(crate) struct CommandCounters {
     pub reads: u64,
     pub deduplicated: u64,
     /// The number of keys that expired while this core led their group.
-    pub expired: u64,
-    /// Keys that were evicted in groups led here at the time.
-    pub evicted: u64,
+    pub expired_key_count: u64,
+    /// The number of keys evicted from groups while this core was their leader.
+    pub evicted_key_count: u64,
 }
 
 /// Executes commands and builds their answers, which share the reply's buffers to avoid allocations.
 #[derive(Default)]
 pub(crate) struct CommandExecutor {
     builder: ReplyBuilder,
-    /// The number of answers in `builder` that reject a write for lack of memory, excluding repeats for a retry.
+    /// The number of out-of-memory errors in the reply being built, without cached ones repeated for retried writes.
     new_oom_rejections: usize,
     pub limits: Limits,
-    pub skips: SkippedCommands,
+    pub skipped_commands: CommandSkipList,
     pub counters: CommandCounters,
-    pub locality: SlotLocalityStats,
+    pub slot_locality_stats: SlotLocalityStats,
     pub write_hotspots: HotSpots,
     pub read_hotspots: HotSpots,
     pub blocked_clients: BlockedClients,
@@ -103,7 +103,7 @@ impl CommandExecutor {
     }
 }
 
-/// A group's slot state and the shard map, which together determine where to redirect a slot that is not served.
+/// What a group needs to redirect a client for a slot that it does not serve: its migration state and the shard map.
 #[derive(Clone, Copy)]
 pub(crate) struct SlotLocator<'a> {
     pub slots: &'a GroupSlots,

@@ -17,47 +17,48 @@
 //! Only timing depends on this: a request that waits here is in the same queue as one that waits for the disk.
 
 use sunstar_base::{ConnectionId, Micros, Time, WallTime};
-use sunstar_wire::client::is_local;
+use sunstar_wire::client::is_local_connection;
 
 use crate::messages::requests::ClientOrigin;
 
-/// The batching period as a multiple of the core's CPU scheduling delay. A command incurs about this many such delays
-/// anyway, so the period is no longer than its existing latency.
+/// How long requests are held for batching, as a multiple of the time that this thread waits for a CPU. A command waits
+/// for a CPU about this many times anyway, so batching adds no more than its existing latency.
 const CPU_WAITS_PER_PERIOD: u64 = 8;
-/// The shortest batching period. A core that would need a shorter one is not short of CPU, and delays nothing.
+/// The shortest delay for batching requests. If a shorter one would do, the core has enough CPU and delays nothing.
 const BATCH_PERIOD_MIN: Micros = Micros(1 << 10);
 /// The longest batching period, and so the longest that a request is delayed.
 const BATCH_PERIOD_MAX: Micros = Micros(1 << 12);
-/// Requests are released without further delay once a batching period has this many bytes of them.
+/// Requests that are held back for batching are released early once they add up to this many bytes.
 const BATCH_BYTES_MAX: usize = 4 << 10;
-/// The score gained for a period with requests from several senders. Any other period loses 1, so batching starts if
-/// more than one period in eight has several senders.
-const MULTI_SENDER_SCORE: u8 = 7;
-/// The score (how often several senders were active) at which batching starts. The score is capped at twice this.
-const BATCHING_SCORE_MIN: u8 = 32;
+/// Requests are batched while a score is high. A period with requests from several senders adds this to the score, and
+/// any other subtracts 1. So the score rises if more than one period in eight has several senders.
+const BATCHING_SCORE_INCREMENT: u8 = 7;
+/// The `batching_score` from which requests are held back for batching. The score rises in each period in which several
+/// clients send, up to twice this value.
+const BATCHING_START_SCORE_MIN: u8 = 32;
 
 /// Decides whether, and until when, a core delays small requests in order to batch them.
 #[derive(Debug, Default)]
 pub(crate) struct BatchTimer {
-    /// The time between batching ticks; `None` while the core gets a CPU promptly.
+    /// The interval at which delayed requests are released together; `None` (no delay) unless the core is short of CPU.
     period: Option<Micros>,
-    /// The batching period in which the last request arrived. Periods are tracked even while no request is delayed.
-    last_period: Option<BatchPeriod>,
+    /// The batching interval in which the last request arrived. It is tracked even while requests are not held back.
+    last_period: Option<BatchPeriodStats>,
     /// A measure of how often recent batching periods had requests from several senders.
     batching_score: u8,
     /// The time until which requests are currently held back, so that they are processed as one batch.
-    release_at: Option<Time>,
-    /// The positions of the replicas whose read rounds are delayed until `release_at`. May contain duplicates.
-    delayed_readers: Vec<usize>,
+    hold_requests_until: Option<Time>,
+    /// The positions of the replicas whose read rounds are delayed until `hold_requests_until`. May contain duplicates.
+    replicas_with_delayed_reads: Vec<usize>,
 }
 
-/// Statistics on the requests between two batching ticks.
+/// Statistics on the client requests that arrived during one batching interval.
 #[derive(Debug)]
-struct BatchPeriod {
-    end: Time,
+struct BatchPeriodStats {
+    ends_at: Time,
     /// The sender and arrival time of the first request in this batching period.
-    first_request: (ClientOrigin, Time),
-    /// Whether another sender's request arrived later in the period, so that batching would save a round.
+    first_sender_and_time: (ClientOrigin, Time),
+    /// Whether a second connection sent a request later in this period, so that batching would save a Raft round.
     has_several_senders: bool,
     bytes: usize,
 }
@@ -73,57 +74,56 @@ impl BatchTimer {
     #[inline]
     pub(crate) fn add(&mut self, now: Time, wall: WallTime, origin: ClientOrigin, length: usize) {
         // A request that arrives after the batching deadline is released together with the batch that was held back.
-        let Some(period) = self.period.filter(|_| self.release_at.is_none_or(|due| now < due))
-        else {
-            return;
-        };
-        if let Some(over) = self.last_period.take_if(|last| last.end <= now) {
-            self.batching_score = if over.has_several_senders && over.bytes < BATCH_BYTES_MAX {
-                (self.batching_score + MULTI_SENDER_SCORE).min(2 * BATCHING_SCORE_MIN)
+        let is_before_release = || self.hold_requests_until.is_none_or(|due| now < due);
+        let Some(period) = self.period.filter(|_| is_before_release()) else { return };
+        if let Some(over) = self.last_period.take_if(|last| last.ends_at <= now) {
+            let score = &mut self.batching_score;
+            *score = if over.has_several_senders && over.bytes < BATCH_BYTES_MAX {
+                (*score + BATCHING_SCORE_INCREMENT).min(2 * BATCHING_START_SCORE_MIN)
             } else {
-                self.batching_score.saturating_sub(1)
+                score.saturating_sub(1)
             };
         }
-        let sender = sender_of(origin);
-        let current = self.last_period.get_or_insert(BatchPeriod {
-            end: now + Micros(period.0 - wall.0 % period.0),
-            first_request: (sender, now),
+        let sender = normalize_client_origin(origin);
+        let current = self.last_period.get_or_insert(BatchPeriodStats {
+            ends_at: now + Micros(period.0 - wall.0 % period.0),
+            first_sender_and_time: (sender, now),
             has_several_senders: false,
             bytes: 0,
         });
         current.has_several_senders |=
-            sender != current.first_request.0 && now > current.first_request.1;
+            sender != current.first_sender_and_time.0 && now > current.first_sender_and_time.1;
         current.bytes += length;
-        self.release_at = (self.batching_score >= BATCHING_SCORE_MIN
+        self.hold_requests_until = (self.batching_score >= BATCHING_START_SCORE_MIN
             && current.bytes < BATCH_BYTES_MAX)
-            .then_some(current.end);
+            .then_some(current.ends_at);
     }
 
     /// Ends the batching delay if its deadline has passed. Returns whether requests are still delayed.
     pub(crate) fn update_delay(&mut self, now: Time) -> bool {
-        self.release_at.take_if(|due| *due <= now);
-        self.release_at.is_some()
+        self.hold_requests_until.take_if(|due| *due <= now);
+        self.hold_requests_until.is_some()
     }
 
     /// Returns the time until which requests are held back for batching; `None` if none are held.
-    pub(crate) const fn release_at(&self) -> Option<Time> {
-        self.release_at
+    pub(crate) const fn hold_requests_until(&self) -> Option<Time> {
+        self.hold_requests_until
     }
 
     /// Registers the replica at `i` to start a read round when the batching delay ends.
-    pub(crate) fn delay_reads_of(&mut self, i: usize) {
-        self.delayed_readers.push(i);
+    pub(crate) fn delay_replica_reads(&mut self, i: usize) {
+        self.replicas_with_delayed_reads.push(i);
     }
 
-    pub(crate) fn pop_delayed_replica(&mut self) -> Option<usize> {
-        self.delayed_readers.pop()
+    pub(crate) fn pop_replica_with_delayed_reads(&mut self) -> Option<usize> {
+        self.replicas_with_delayed_reads.pop()
     }
 }
 
-/// Maps all local connections of a gateway to one sender, because they may all serve a single client.
-fn sender_of(origin: ClientOrigin) -> ClientOrigin {
+/// Treats all in-process connections of a Redis gateway as one sender, since they may all serve the same client.
+fn normalize_client_origin(origin: ClientOrigin) -> ClientOrigin {
     let gateway = ClientOrigin { connection: ConnectionId(u64::MAX), ..origin };
-    if is_local(origin.connection) { gateway } else { origin }
+    if is_local_connection(origin.connection) { gateway } else { origin }
 }
 
 #[cfg(test)]

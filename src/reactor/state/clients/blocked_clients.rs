@@ -15,27 +15,27 @@ use sunstar_wire::client::WriteBatch;
 
 use crate::messages::requests::ClientOrigin;
 
-/// The reserved session ID of the frames by which a leader suspends blocked commands. No client ever gets it.
-pub(crate) const SUSPEND_SESSION: SessionId = SessionId(u64::MAX);
+/// The session ID of the internal requests with which a leader suspends blocking commands. No client is given it.
+pub(crate) const SUSPEND_REQUEST_SESSION_ID: SessionId = SessionId(u64::MAX);
 
 /// How long the route to a blocked client is kept without renewal. By then its wait has ended or moved elsewhere.
 const ROUTE_TTL: Micros = Micros::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct BlockedClients {
-    routes: VecMap<GroupId, ClientRoutes>,
+    routes_by_group: VecMap<GroupId, ClientRoutes>,
     /// The other cores to which each open connection has sent writes, and which may hold its blocked commands.
     cores_by_connection: BTreeMap<ConnectionId, BTreeSet<CoreId>>,
 }
 
 #[derive(Default)]
 struct ClientRoutes {
-    by_token: BTreeMap<u64, ClientRoute>,
-    /// When the expired routes to blocked clients were last removed.
+    by_wakeup_token: BTreeMap<u64, BlockedClientRoute>,
+    /// When the expired records of blocked clients' connections were last removed.
     swept_at: WallTime,
 }
 
-pub(crate) struct ClientRoute {
+pub(crate) struct BlockedClientRoute {
     origin: ClientOrigin,
     pub slot: Slot,
     pub id: Vec<u8>,
@@ -43,8 +43,8 @@ pub(crate) struct ClientRoute {
 }
 
 impl BlockedClients {
-    /// Records the connection of the blocked command with this `token`, at log time `now`. Returns false if the call is
-    /// not a blocking command, since a script can imitate such a reply.
+    /// Remembers which connection to notify when the blocked command `token` is woken. `now` is log time. Returns false
+    /// if `operation` is not a blocking command: a script may return a reply that only looks like "blocked".
     pub(super) fn add(
         &mut self,
         group: GroupId,
@@ -55,18 +55,24 @@ impl BlockedClients {
     ) -> bool {
         let kv::Operation::Call { slot, call } = operation else { return false };
         let Some(id) = waiter_id_of(call) else { return false };
-        let ClientRoutes { by_token, swept_at } = self.routes.entry(group).or_default();
-        by_token.insert(token, ClientRoute { origin, slot, id: id.to_vec(), renewed_at: now });
+        let ClientRoutes { by_wakeup_token, swept_at } =
+            self.routes_by_group.entry(group).or_default();
+        by_wakeup_token
+            .insert(token, BlockedClientRoute { origin, slot, id: id.to_vec(), renewed_at: now });
         if now.0.abs_diff(swept_at.0) > ROUTE_TTL.0 {
-            by_token.retain(|_, route| now.0.abs_diff(route.renewed_at.0) <= ROUTE_TTL.0);
+            by_wakeup_token.retain(|_, route| now.0.abs_diff(route.renewed_at.0) <= ROUTE_TTL.0);
             *swept_at = now;
         }
         true
     }
 
     /// Removes and returns the connection of a blocked command that has been served.
-    pub(super) fn take_origin(&mut self, group: GroupId, token: u64) -> Option<ClientOrigin> {
-        self.routes.get_mut(&group)?.by_token.remove(&token).map(|route| route.origin)
+    pub(super) fn take_client_origin(
+        &mut self,
+        group: GroupId,
+        token: u64,
+    ) -> Option<ClientOrigin> {
+        Some(self.routes_by_group.get_mut(&group)?.by_wakeup_token.remove(&token)?.origin)
     }
 
     pub(crate) fn record_forwarded(&mut self, connection: ConnectionId, to: CoreId) {
@@ -81,16 +87,16 @@ impl BlockedClients {
     pub(crate) fn take_connection_routes(
         &mut self,
         origin: ClientOrigin,
-    ) -> Vec<(GroupId, ClientRoute)> {
-        let all = self.routes.iter_mut().flat_map(|(&group, routes)| {
-            let own = routes.by_token.extract_if(.., move |_, route| route.origin == origin);
+    ) -> Vec<(GroupId, BlockedClientRoute)> {
+        let all = self.routes_by_group.iter_mut().flat_map(|(&group, routes)| {
+            let own = routes.by_wakeup_token.extract_if(.., move |_, route| route.origin == origin);
             own.map(move |(_, route)| (group, route))
         });
         all.collect()
     }
 }
 
-/// Suspends the blocked commands named in a frame of [`SUSPEND_SESSION`].
+/// Stops serving the blocked clients listed in `batch`, which a leader has logged under [`SUSPEND_REQUEST_SESSION_ID`].
 #[cold]
 pub(super) fn suspend_blocked(machine: &mut Machine, batch: &WriteBatch<'_>) {
     for operation in batch.operations() {

@@ -9,19 +9,19 @@ const NOTICE_INTERVAL: Micros = Micros::from_millis(500);
 
 /// Schedules the notices that tell clients that a replica is busy with a long-running command.
 #[derive(Default)]
-pub(crate) struct BusyNotices {
-    /// The time and the event-loop turn at which the replica last had a suspended command.
-    last_busy: Option<(Time, u64)>,
+pub(crate) struct BusyNoticeTimer {
+    /// The time and the event-loop turn number at which the replica was last in the middle of a long-running command.
+    last_busy_time_and_turn: Option<(Time, u64)>,
     next_notice_at: Time,
 }
 
-impl BusyNotices {
-    /// Records that the replica has a suspended command. Returns whether its clients are due a busy notice.
+impl BusyNoticeTimer {
+    /// Records that a long command is still running. Returns whether it is time to tell clients that the group is busy.
     pub(crate) fn record_busy(&mut self, now: Time, turn: u64) -> bool {
-        // Count turns too: on a starved machine one turn can take a whole interval, and must not look like idleness.
+        // Count as idle only if a whole loop iteration was not busy: without CPU, one iteration can outlast the interval.
         let is_long_ago =
             |(at, last_turn): (Time, u64)| now.since(at) >= NOTICE_INTERVAL && turn > last_turn + 1;
-        let was_idle = self.last_busy.replace((now, turn)).is_none_or(is_long_ago);
+        let was_idle = self.last_busy_time_and_turn.replace((now, turn)).is_none_or(is_long_ago);
         let is_due = !was_idle && now >= self.next_notice_at;
         if was_idle || is_due {
             self.next_notice_at = now + NOTICE_INTERVAL;
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn only_a_group_that_stays_busy_gives_notices() {
-        let mut notices = BusyNotices::default();
+        let mut notices = BusyNoticeTimer::default();
         let moments = [0, 300, 499, 500, 700, 1_000, 1_600, 2_000, 2_100];
         let given = moments.into_iter().filter(|&at| notices.record_busy(Time(at * 1_000), at));
         assert_eq!(given.collect::<Vec<_>>(), [500, 1_000, 2_100]);
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn a_slow_turn_does_not_count_as_idle() {
-        let mut notices = BusyNotices::default();
+        let mut notices = BusyNoticeTimer::default();
         let given = [0, 1, 2].map(|turn| notices.record_busy(Time(turn * 700_000), turn));
         assert_eq!(given, [false, true, true]);
     }

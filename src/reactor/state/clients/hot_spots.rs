@@ -8,7 +8,8 @@ const HOT_KEY_CANDIDATES: usize = 256;
 /// The most bytes of a key that are kept.
 pub(crate) const KEY_PREFIX_BYTES_MAX: usize = 128;
 
-/// Command counts by slot and key since the last report. A sample counts for all commands since the previous one.
+/// Estimated command counts by slot and key since the last report. Each sampled command is weighted by the number of
+/// commands since the previous sample.
 #[derive(Debug, Default)]
 pub(crate) struct HotSpots {
     /// Commands by slot; empty until the first sample.
@@ -22,7 +23,7 @@ struct HotKeyCandidate {
     key: Vec<u8>,
     slot: Slot,
     /// The vote counter: commands on this key since it became the candidate, minus commands on other keys.
-    vote_margin: u32,
+    hits_minus_other_keys: u32,
     /// The number of samples and of commands seen for the key since it became the candidate.
     samples: u32,
     command_count: u32,
@@ -40,15 +41,16 @@ impl HotSpots {
         let known = &mut self.keys[slot.position() % HOT_KEY_CANDIDATES];
         let key = &key[..key.len().min(KEY_PREFIX_BYTES_MAX)];
         if known.slot != slot || known.key != key {
-            if key.is_empty() || known.vote_margin > commands {
-                known.vote_margin = known.vote_margin.saturating_sub(commands);
+            if key.is_empty() || known.hits_minus_other_keys > commands {
+                known.hits_minus_other_keys = known.hits_minus_other_keys.saturating_sub(commands);
                 return;
             }
             key.clone_into(&mut known.key);
-            (known.slot, known.vote_margin, known.samples, known.command_count) = (slot, 0, 0, 0);
+            (known.slot, known.hits_minus_other_keys, known.samples, known.command_count) =
+                (slot, 0, 0, 0);
         }
         known.samples = known.samples.saturating_add(1);
-        known.vote_margin = known.vote_margin.saturating_add(commands);
+        known.hits_minus_other_keys = known.hits_minus_other_keys.saturating_add(commands);
         known.command_count = known.command_count.saturating_add(commands);
     }
 

@@ -7,10 +7,10 @@ use sunstar_wire::client::{FLAG_BY_SLOT, Operations};
 use super::hot_spots::HotSpots;
 
 /// The minimum number of commands between two samples, because each sample hashes a key.
-const SAMPLE_EVERY: usize = 16;
+const COMMANDS_PER_SAMPLE: usize = 16;
 
 /// The maximum size, in bytes, of a sampled command that is parsed to find its key.
-const PARSED_CALL_BYTES_MAX: usize = 16 << 10;
+const SAMPLED_COMMAND_BYTES_MAX: usize = 16 << 10;
 
 /// 2⁶⁴ divided by the golden ratio, whose multiples are spread evenly.
 const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -29,18 +29,18 @@ pub struct SlotLocalityStats {
 }
 
 impl SlotLocalityStats {
-    /// Counts a frame's commands, and samples one once `SAMPLE_EVERY` commands have run since the last sample.
+    /// Counts a frame's commands, and samples one once `COMMANDS_PER_SAMPLE` commands have run since the last sample.
     #[inline]
     pub(super) fn record_frame(&mut self, operations: Operations<'_>, hot_spots: &mut HotSpots) {
         self.commands_since_sample += operations.len();
-        if self.commands_since_sample >= SAMPLE_EVERY {
-            self.sample(operations, hot_spots);
+        if self.commands_since_sample >= COMMANDS_PER_SAMPLE {
+            self.sample_one_command(operations, hot_spots);
         }
     }
 
     /// Samples one of a frame's commands. Its position varies, because pipelines repeat a pattern.
     #[expect(clippy::cast_possible_truncation, reason = "a frame is short")]
-    fn sample(&mut self, mut operations: Operations<'_>, hot_spots: &mut HotSpots) {
+    fn sample_one_command(&mut self, mut operations: Operations<'_>, hot_spots: &mut HotSpots) {
         let position = self.samples.wrapping_mul(GOLDEN_RATIO) >> 32;
         let operation = operations.nth((position % operations.len().max(1) as u64) as usize);
         let slot = operation.and_then(|operation| operation.slot());
@@ -48,7 +48,8 @@ impl SlotLocalityStats {
             if operation.flags & FLAG_BY_SLOT == 0 {
                 hot_spots.record(slot, operation.key, self.commands_since_sample as u32);
             } else {
-                let call = Some(operation.value).filter(|call| call.len() <= PARSED_CALL_BYTES_MAX);
+                let call =
+                    Some(operation.value).filter(|call| call.len() <= SAMPLED_COMMAND_BYTES_MAX);
                 let key = call.and_then(|call| first_key(call, slot));
                 hot_spots.record(slot, &key.unwrap_or_default(), self.commands_since_sample as u32);
             }

@@ -26,21 +26,21 @@ use self::queue::ProposalQueue;
 use self::reads::PendingReads;
 use self::replies::Replies;
 use self::suspension::LongCommandState;
-use super::movement::orders::ApplyTarget;
-use crate::effects::LocalReplies;
+use super::movement::orders::ReplicatedGroupState;
+use crate::effects::RepliesForGateway;
 use crate::messages::requests::{ClientOrigin, Waiter};
 
 /// The writes and reads that wait at one replica.
 #[derive(Default)]
 pub(crate) struct PendingRequests {
-    /// Whether this replica reports every key change, as last announced to caching clients; `None` before the first time.
+    /// Whether this replica reports all key changes for `CLIENT TRACKING`, as last announced; `None` if not yet announced.
     pub reports_key_changes: Option<bool>,
     /// Commands not yet in the log.
     pub queue: ProposalQueue,
     /// Proposed entries whose outcome is awaited here.
-    pub proposed: PendingProposals<Vec<Waiter>>,
+    pub proposed_entries: PendingProposals<Vec<Waiter>>,
     pub reads: PendingReads,
-    pub suspension: LongCommandState,
+    pub long_command: LongCommandState,
 }
 
 impl PendingRequests {
@@ -53,19 +53,19 @@ impl PendingRequests {
         self.reads.has_confirmed_round() || self.reads.due_round_id().is_some()
     }
 
-    /// Starts a read-index round to be confirmed by `lane`, if reads are waiting. Returns the round's ID.
+    /// If reads are waiting, starts a read-index round on the group's Raft log `lane`, and returns the round's ID.
     pub(crate) fn start_lane_read_round(&mut self, lane: GroupId) -> Option<u64> {
         let context = self.reads.due_round_id()?;
         self.reads.start_round(context, Some(lane));
         Some(context)
     }
 
-    /// Records the read index that another of the group's logs returned for a batch of reads, or retries on `None`.
+    /// In a multi-leader group: records the read index that one log returned for some reads. `None` retries them.
     pub(crate) fn finish_read_round(&mut self, context: u64, index: Option<Index>) {
         if let Some(index) = index {
             self.reads.confirm(context, index);
-        } else if let Some(round) = self.reads.take_failed(context) {
-            // No client has had a reply, so the next round can take these reads.
+        } else if let Some(round) = self.reads.take_unconfirmed_round(context) {
+            // The read-index request failed. None of its reads was answered, so retry them with the next one.
             self.reads.retry(round);
         }
     }
@@ -76,8 +76,8 @@ impl PendingRequests {
 
     /// The connections that await an answer.
     pub(crate) fn origins(&self) -> BTreeSet<ClientOrigin> {
-        let proposed = self.proposed.waiters().flatten();
-        let started = self.suspension.waiters().iter().chain(proposed);
+        let proposed = self.proposed_entries.waiters().flatten();
+        let started = self.long_command.waiters().iter().chain(proposed);
         let all = started.chain(self.queue.waiters()).chain(self.reads.waiters());
         all.filter(|waiting| waiting.request != 0).map(|waiting| waiting.origin).collect()
     }
@@ -85,21 +85,21 @@ impl PendingRequests {
 
 /// The replies that the core has produced in the current event-loop turn.
 #[derive(Default)]
-pub(crate) struct Outbox {
+pub(crate) struct ClientReplyOutbox {
     pub executor: CommandExecutor,
     pub replies: Replies,
 }
 
-impl Outbox {
+impl ClientReplyOutbox {
     /// Applies a command entry that no client awaits, to its end however long that takes.
-    pub(crate) fn apply_to_completion(
+    pub(crate) fn apply_entry_without_yielding(
         &mut self,
-        mut hosted: ApplyTarget<'_>,
+        mut hosted: ReplicatedGroupState<'_>,
         entry: &raft::Entry,
-        context: ReplyContext,
+        reply_context: ReplyContext,
     ) {
         let (entry_context, replies) =
-            (EntryContext { entry, waiters: &[], context }, &mut self.replies);
+            (EntryContext { entry, waiters: &[], reply_context }, &mut self.replies);
         let mut rest = self.executor.apply(hosted.reborrow(), entry_context, replies);
         while let Some(suspended) = rest {
             hosted.machine.begin_time_slice();
@@ -124,12 +124,13 @@ impl Outbox {
     /// Passes another core's reply on to a connection of this one.
     pub(crate) fn relay_reply(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let origin = ClientOrigin { core: None, connection };
-        self.replies.buffer(origin).frames.extend_from_slice(bytes);
+        self.replies.buffer_for_client(origin).frames.extend_from_slice(bytes);
     }
 
-    /// Passes another core's replies on to a connection of this core's gateway.
-    pub(crate) fn relay_local(&mut self, LocalReplies { connection, replies }: LocalReplies) {
-        self.replies.buffer(ClientOrigin { core: None, connection }).local_replies.extend(replies);
+    /// Delivers replies to this core's Redis gateway, for requests that were forwarded to another core.
+    pub(crate) fn relay_replies_to_gateway(&mut self, relayed: RepliesForGateway) {
+        let origin = ClientOrigin { core: None, connection: relayed.connection };
+        self.replies.buffer_for_client(origin).gateway_replies.extend(relayed.replies);
     }
 
     /// Replies with `outcome` to every request in `waiting`: it was rejected here, or its outcome

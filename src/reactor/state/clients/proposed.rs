@@ -43,7 +43,7 @@ impl<T> PendingProposals<T> {
 
     /// Removes and returns the oldest request whose entry's index is at most `index`.
     pub(crate) fn take_upto(&mut self, index: Index) -> Option<PendingProposal<T>> {
-        // Indices ascend within the newest term, so the search can stop at its first entry.
+        // The newest term's proposals are queued in index order, so if its first is above `index`, all later ones are.
         let last_term = self.queue.back()?.term;
         let first = self.queue.iter().position(|it| it.index <= index || it.term == last_term)?;
         if self.queue[first].index > index {
@@ -61,7 +61,7 @@ impl<T> PendingProposals<T> {
 mod tests {
     use super::*;
 
-    fn take_all_upto(proposed: &mut PendingProposals<()>, upto: u64) -> Vec<(u64, u64)> {
+    fn take_proposals_up_to(proposed: &mut PendingProposals<()>, upto: u64) -> Vec<(u64, u64)> {
         let take = || proposed.take_upto(Index(upto)).map(|it| (it.term.0, it.index.0));
         std::iter::from_fn(take).collect()
     }
@@ -72,10 +72,10 @@ mod tests {
         for (term, index) in [(2, 10), (2, 11), (2, 14), (4, 11), (4, 12), (7, 12), (7, 13)] {
             proposed.push(Term(term), Index(index), ());
         }
-        assert_eq!(take_all_upto(&mut proposed, 9), []);
-        assert_eq!(take_all_upto(&mut proposed, 11), [(2, 10), (2, 11), (4, 11)]);
-        assert_eq!(take_all_upto(&mut proposed, 12), [(4, 12), (7, 12)]);
-        assert_eq!(take_all_upto(&mut proposed, 20), [(2, 14), (7, 13)]);
+        assert_eq!(take_proposals_up_to(&mut proposed, 9), []);
+        assert_eq!(take_proposals_up_to(&mut proposed, 11), [(2, 10), (2, 11), (4, 11)]);
+        assert_eq!(take_proposals_up_to(&mut proposed, 12), [(4, 12), (7, 12)]);
+        assert_eq!(take_proposals_up_to(&mut proposed, 20), [(2, 14), (7, 13)]);
         assert!(proposed.is_empty());
     }
 }

@@ -26,32 +26,32 @@ const SIZE_LIMIT_FRAME_BYTES: usize = 48;
 /// The size from which a frame keeps its own buffer instead of being appended to the previous frame's.
 const LARGE_FRAME: usize = 4 << 10;
 
-/// A proposal whose payload is split into buffers: `earlier_buffers`, followed by the payload of `proposal`.
+/// A proposal whose payload is split into buffers: `leading_payload_buffers`, followed by the payload of `proposal`.
 #[derive(Debug, Default)]
-struct ProposalParts {
-    earlier_buffers: Vec<AlignedBuf>,
+struct MultiBufferProposal {
+    leading_payload_buffers: Vec<AlignedBuf>,
     proposal: Proposal,
     bytes: usize,
 }
 
-impl ProposalParts {
+impl MultiBufferProposal {
     fn should_append(&self, length: usize) -> bool {
         length < LARGE_FRAME && !self.proposal.payload.is_empty()
     }
 
-    fn start_part(&mut self, part: AlignedBuf) {
+    fn start_payload_buffer(&mut self, part: AlignedBuf) {
         let last = std::mem::replace(&mut self.proposal.payload, part);
         if !last.is_empty() {
-            self.earlier_buffers.push(last);
+            self.leading_payload_buffers.push(last);
         }
     }
 
     fn into_proposal(self) -> Proposal {
-        if self.earlier_buffers.is_empty() {
+        if self.leading_payload_buffers.is_empty() {
             return self.proposal;
         }
         let mut payload = AlignedBuf::with_capacity(self.bytes + SIZE_LIMIT_FRAME_BYTES);
-        for part in self.earlier_buffers.iter().chain([&self.proposal.payload]) {
+        for part in self.leading_payload_buffers.iter().chain([&self.proposal.payload]) {
             payload.extend_from_slice(part);
         }
         Proposal { payload, ..self.proposal }
@@ -68,7 +68,7 @@ pub(crate) fn payload_of(frame: &[u8]) -> AlignedBuf {
 /// One group's proposals, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalQueue {
-    proposals: VecDeque<ProposalParts>,
+    proposals: VecDeque<MultiBufferProposal>,
     bytes: usize,
 }
 
@@ -98,24 +98,23 @@ impl ProposalQueue {
         parts.proposal.waiters.push(waiting);
     }
 
-    /// Adds a frame whose outcome no client awaits. Either all frames of a queue are awaited, or
-    /// none.
+    /// Queues an encoded request that needs no reply. A queue must not mix such requests with ones that need a reply.
     pub(crate) fn push_without_waiter(&mut self, frame: &[u8], entry_max: usize) {
         let parts = self.proposal_for(frame.len(), entry_max);
         if parts.should_append(frame.len()) {
             parts.proposal.payload.extend_from_slice(frame);
         } else {
-            parts.start_part(payload_of(frame));
+            parts.start_payload_buffer(payload_of(frame));
         }
     }
 
-    /// Adds frames in a buffer of their own: another core's frame, or another queue's proposal.
+    /// Queues requests by taking over their buffer, which comes from another core or from another queue's proposal.
     pub(crate) fn push_owned(&mut self, waiting: &[Waiter], frames: AlignedBuf, entry_max: usize) {
         let parts = self.proposal_for(frames.len(), entry_max);
         if parts.should_append(frames.len()) {
             parts.proposal.payload.extend_from_slice(&frames);
         } else {
-            parts.start_part(frames);
+            parts.start_payload_buffer(frames);
         }
         parts.proposal.waiters.extend_from_slice(waiting);
     }
@@ -127,9 +126,9 @@ impl ProposalQueue {
     }
 
     /// Returns the proposal that the next `length` bytes go into, starting a new one if needed, and counts the bytes.
-    fn proposal_for(&mut self, length: usize, entry_max: usize) -> &mut ProposalParts {
+    fn proposal_for(&mut self, length: usize, entry_max: usize) -> &mut MultiBufferProposal {
         if self.proposals.back().is_none_or(|last| last.bytes + length > entry_max) {
-            self.proposals.push_back(ProposalParts::default());
+            self.proposals.push_back(MultiBufferProposal::default());
         }
         let parts = self.proposals.back_mut().expect("pushed above if there was none");
         parts.bytes += length;

@@ -4,15 +4,15 @@ use sunstar_base::collections::VecMap;
 use sunstar_base::{GroupId, Time};
 
 #[derive(Default)]
-pub(crate) struct ReadCopies {
-    /// The groups that cache data between reads, each with the bytes of keys copied for scripts. The value is not
-    /// updated while a long-running command is suspended.
+pub(crate) struct ReadBufferTracker {
+    /// The groups that keep data from one read request for the next, each with the bytes of its temporary key copies
+    /// for scripts. A group's byte count is not updated while a long-running command is suspended.
     pub groups: VecMap<GroupId, u64>,
     /// When the stored replies and scratch copies are next checked for expiry. Set whenever `groups` is not empty.
-    pub sweep_at: Option<Time>,
+    pub next_expiry_check_at: Option<Time>,
 }
 
-impl ReadCopies {
+impl ReadBufferTracker {
     pub(crate) fn other_groups_bytes(&self, group: GroupId) -> u64 {
         self.groups.iter().filter(|(other, _)| **other != group).map(|(_, bytes)| bytes).sum()
     }

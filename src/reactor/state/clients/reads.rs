@@ -24,7 +24,7 @@ use crate::messages::requests::Waiter;
 
 /// The maximum read-index rounds in flight per group. Later reads are batched for the next round, so that rounds grow
 /// under load instead of multiplying.
-const ROUNDS_MAX: usize = 2;
+const READ_ROUNDS_IN_FLIGHT_MAX: usize = 2;
 
 /// The maximum bytes of read frames that one group queues for its next read-index round.
 const QUEUED_BYTES_MAX: usize = 8 << 20;
@@ -32,16 +32,16 @@ const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// The reads that share one read-index round: `waiters[i]` awaits the answer to the i-th frame.
 #[derive(Debug, Default)]
 pub(crate) struct ReadRound {
-    pub frames: AlignedBuf,
+    pub request_frames: AlignedBuf,
     pub waiters: Vec<Waiter>,
     /// How many requests at the start of `waiters` are answered.
     pub answered_count: usize,
-    /// Where the answered requests end in `frames`.
-    pub answered_bytes: usize,
-    /// The lane (Raft log) that was asked for the read index; `None` for the group's first lane.
-    lane: Option<GroupId>,
+    /// The number of bytes at the start of `request_frames` whose read requests have been answered.
+    pub answered_requests_end_offset: usize,
+    /// Which of a multi-leader group's Raft logs was asked for the read index; `None` for the group's main log.
+    read_index_lane: Option<GroupId>,
     /// The log time that the next frame must wait for, because it read a key whose expiry is not applied yet.
-    pub awaited_time: WallTime,
+    pub awaited_log_time: WallTime,
 }
 
 /// The pending reads of one group, batched into read-index rounds.
@@ -55,28 +55,29 @@ pub(crate) struct PendingReads {
     /// The ID, passed to Raft as the read context, of the newest round.
     last_round_id: u64,
     /// The bytes of frames in all rounds.
-    bytes: usize,
+    frame_bytes: usize,
 }
 
 impl PendingReads {
     pub(crate) fn is_full(&self, length: usize) -> bool {
-        self.next_round.frames.len() + length > QUEUED_BYTES_MAX
+        self.next_round.request_frames.len() + length > QUEUED_BYTES_MAX
     }
 
     /// The bytes of the frames of all unanswered reads.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+    pub(crate) fn frame_bytes(&self) -> usize {
+        self.frame_bytes
     }
 
     pub(crate) fn push(&mut self, waiting: Waiter, frame: &[u8]) {
-        self.bytes += frame.len();
-        self.next_round.frames.extend_from_slice(frame);
+        self.frame_bytes += frame.len();
+        self.next_round.request_frames.extend_from_slice(frame);
         self.next_round.waiters.push(waiting);
     }
 
     /// Returns the ID for a new read-index round, if one should start.
     pub(crate) fn due_round_id(&self) -> Option<u64> {
-        let wanted = !self.next_round.waiters.is_empty() && self.in_flight.len() < ROUNDS_MAX;
+        let wanted =
+            !self.next_round.waiters.is_empty() && self.in_flight.len() < READ_ROUNDS_IN_FLIGHT_MAX;
         wanted.then_some(self.last_round_id + 1)
     }
 
@@ -84,18 +85,18 @@ impl PendingReads {
     pub(crate) fn tolerates_stale_state(&self) -> bool {
         let is_provisional =
             |it: Operation<'_>| it.kind == OperationKind::Call && allows_stale_read(it.value);
-        frame::trusted_frames(&self.next_round.frames).all(|frame| {
+        frame::trusted_frames(&self.next_round.request_frames).all(|frame| {
             matches!(parse_request(&frame), Ok(Request::Read(batch)) if batch.operations().all(is_provisional))
         })
     }
 
-    /// Starts the read-index round `context` with all queued reads. `lane` is the lane that confirms the round, or
-    /// `None` for the group's first lane.
+    /// Starts one Raft read-index request, with ID `context`, for all queued reads. A multi-leader group has several
+    /// Raft logs: `lane` is the one that is asked, and `None` means the group's main log.
     pub(crate) fn start_round(&mut self, context: u64, lane: Option<GroupId>) {
         assert_eq!(context, self.last_round_id + 1, "rounds begin in order");
         self.last_round_id = context;
-        let round = ReadRound { lane, ..std::mem::take(&mut self.next_round) };
-        self.in_flight.push_back((context, round));
+        let round = std::mem::take(&mut self.next_round);
+        self.in_flight.push_back((context, ReadRound { read_index_lane: lane, ..round }));
     }
 
     pub(crate) fn confirm(&mut self, context: u64, index: Index) {
@@ -105,17 +106,17 @@ impl PendingReads {
     }
 
     /// Removes and returns the round `context`, which Raft could not confirm.
-    pub(crate) fn take_failed(&mut self, context: u64) -> Option<ReadRound> {
+    pub(crate) fn take_unconfirmed_round(&mut self, context: u64) -> Option<ReadRound> {
         let round = self.remove(context)?;
-        self.bytes -= round.frames.len();
+        self.frame_bytes -= round.request_frames.len();
         Some(round)
     }
 
     /// Adds a failed round's reads to the next round. That is safe, because no client has had a
     /// reply.
     pub(crate) fn retry(&mut self, round: ReadRound) {
-        self.bytes += round.frames.len();
-        self.next_round.frames.extend_from_slice(&round.frames);
+        self.frame_bytes += round.request_frames.len();
+        self.next_round.request_frames.extend_from_slice(&round.request_frames);
         self.next_round.waiters.extend(round.waiters);
     }
 
@@ -127,17 +128,17 @@ impl PendingReads {
         is_applied: impl Fn(Option<GroupId>, Index) -> bool,
     ) -> Option<ReadRound> {
         let is_ready = |(index, round): &(Index, ReadRound)| {
-            round.awaited_time <= clock && is_applied(round.lane, *index)
+            round.awaited_log_time <= clock && is_applied(round.read_index_lane, *index)
         };
         let at = self.confirmed.iter().position(is_ready)?;
         let (_, round) = self.confirmed.remove(at)?;
-        self.bytes -= round.frames.len();
+        self.frame_bytes -= round.request_frames.len();
         Some(round)
     }
 
     /// Puts back a confirmed round that is only partly answered.
     pub(crate) fn put_back(&mut self, round: ReadRound) {
-        self.bytes += round.frames.len();
+        self.frame_bytes += round.request_frames.len();
         self.confirmed.push_front((Index::ZERO, round));
     }
 
@@ -148,17 +149,18 @@ impl PendingReads {
 
     /// Whether any batch of reads can be answered, given the state machine's `applied` index and its time, `clock`.
     pub(crate) fn has_answerable_round(&self, applied: Index, clock: WallTime) -> bool {
-        self.confirmed.iter().any(|(index, round)| *index <= applied && round.awaited_time <= clock)
+        let mut rounds = self.confirmed.iter();
+        rounds.any(|(index, round)| *index <= applied && round.awaited_log_time <= clock)
     }
 
     /// Removes and returns the reads that have no round yet, when there is no leader to ask.
     pub(crate) fn take_next_round(&mut self) -> ReadRound {
-        self.bytes -= self.next_round.frames.len();
+        self.frame_bytes -= self.next_round.request_frames.len();
         std::mem::take(&mut self.next_round)
     }
 
-    /// Removes all reads, and returns the unanswered ones to refuse. Raft may still confirm their rounds, which is harmless
-    /// because no context is used twice.
+    /// Removes all reads, and returns the unanswered ones for the caller to reject. A late read-index response for them
+    /// is harmless, because request IDs are never reused.
     pub(crate) fn take_all(&mut self) -> Vec<Waiter> {
         let unanswered = self.waiters().copied().collect();
         *self = Self { last_round_id: self.last_round_id, ..Self::default() };
@@ -189,7 +191,7 @@ mod tests {
     use crate::state::fixtures::pending_request;
 
     #[test]
-    fn an_answered_read_is_not_refused_with_the_rest_of_its_round() {
+    fn taking_all_pending_reads_skips_those_already_answered() {
         let (mut reads, waiters) = (PendingReads::default(), [1, 2].map(pending_request).to_vec());
         reads.put_back(ReadRound { waiters, answered_count: 1, ..ReadRound::default() });
         assert!(matches!(reads.take_all()[..], [Waiter { request: 2, .. }]));

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 
 use sunstar_base::ConnectionId;
-use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local};
+use sunstar_wire::client::{LocalReply, ReplyBuilder, ReplyHead, is_local_connection};
 use sunstar_wire::map::ClusterView;
 
-use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, LocalReplies, Reply};
+use crate::effects::{CloseConnection, CoreMessage, CoreSend, Effects, RepliesForGateway, Reply};
 use crate::messages::requests::{ClientOrigin, Waiter};
 
 /// The approximate limit on the bytes of values returned to readers in one event-loop turn.
@@ -18,25 +18,25 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Replies {
     buffers: BTreeMap<ClientOrigin, ReplyBuffer>,
-    /// Replies of earlier turns that wait for Pub/Sub messages, each with the number of the last
-    /// message that must arrive first.
+    /// Replies from earlier event-loop turns that are held until Pub/Sub messages have been delivered, each with the
+    /// sequence number of the last message that it waits for.
     awaiting_pubsub: VecDeque<(u64, BTreeMap<ClientOrigin, ReplyBuffer>)>,
-    closes: Vec<CloseConnection>,
+    connections_to_close: Vec<CloseConnection>,
     /// The bytes of read replies in the current event-loop turn.
     value_bytes: usize,
 }
 
-/// One connection's replies of an event-loop turn: frames for a socket, or values for the local gateway. The other
-/// field stays empty.
+/// The replies to one connection in one event-loop turn. Only one field is used: `frames` for a socket, or
+/// `gateway_replies` for a gateway of this node.
 #[derive(Debug, Default)]
 pub(super) struct ReplyBuffer {
     /// Whole frames, for a socket.
     pub(super) frames: Vec<u8>,
-    pub(super) local_replies: Vec<LocalReply>,
+    pub(super) gateway_replies: Vec<LocalReply>,
 }
 
 impl Replies {
-    pub(super) fn buffer(&mut self, origin: ClientOrigin) -> &mut ReplyBuffer {
+    pub(super) fn buffer_for_client(&mut self, origin: ClientOrigin) -> &mut ReplyBuffer {
         self.buffers.entry(origin).or_default()
     }
 
@@ -47,15 +47,15 @@ impl Replies {
         head: &ReplyHead,
         builder: &mut ReplyBuilder,
     ) {
-        let buffer = self.buffer(origin);
-        if is_local(origin.connection) {
-            buffer.local_replies.push(LocalReply::Answers(builder.take_reply(head)));
+        let buffer = self.buffer_for_client(origin);
+        if is_local_connection(origin.connection) {
+            buffer.gateway_replies.push(LocalReply::Answers(builder.take_reply(head)));
         } else {
             builder.encode(head, &mut buffer.frames);
         }
     }
 
-    /// Like `send`, for answers with values read, which count against the event-loop turn's limit.
+    /// Like `send`, for replies to reads. Also counts their size against the limit per event-loop turn.
     pub(super) fn send_values(
         &mut self,
         origin: ClientOrigin,
@@ -74,18 +74,18 @@ impl Replies {
         detail: Option<&str>,
         builder: &mut ReplyBuilder,
     ) {
-        if is_local(origin.connection) {
+        if is_local_connection(origin.connection) {
             builder.clear();
             self.send(origin, head, builder);
         } else {
-            builder.encode_refusal(head, detail, &mut self.buffer(origin).frames);
+            builder.encode_refusal(head, detail, &mut self.buffer_for_client(origin).frames);
         }
     }
 
-    pub(crate) fn send_map(&mut self, Waiter { origin, request }: Waiter, view: ClusterView) {
-        let buffer = self.buffer(origin);
-        if is_local(origin.connection) {
-            buffer.local_replies.push(LocalReply::Map(view));
+    pub(crate) fn send_shard_map(&mut self, Waiter { origin, request }: Waiter, view: ClusterView) {
+        let buffer = self.buffer_for_client(origin);
+        if is_local_connection(origin.connection) {
+            buffer.gateway_replies.push(LocalReply::Map(view));
         } else {
             view.encode(request, &mut buffer.frames);
         }
@@ -98,56 +98,57 @@ impl Replies {
 
     /// Closes a connection of this core after its replies.
     pub(crate) fn close(&mut self, connection: ConnectionId, reason: String) {
-        self.closes.push(CloseConnection { connection, reason });
+        self.connections_to_close.push(CloseConnection { connection, reason });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.buffers.is_empty() && self.closes.is_empty()
+        self.buffers.is_empty() && self.connections_to_close.is_empty()
     }
 
-    /// Moves the turn's replies to `effects`, but withholds them while scripts' Pub/Sub messages
-    /// are `undelivered`. A client that had its reply could publish again through another core, and
-    /// that message could arrive first.
+    /// Passes the buffered replies to `effects` for sending, but holds them while messages that scripts published are
+    /// `undelivered`. Otherwise a client could get its reply and publish via another core, overtaking those messages.
     pub(crate) fn drain(
         &mut self,
         undelivered: Option<RangeInclusive<u64>>,
         effects: &mut Effects,
     ) {
         if undelivered.is_some() || !self.awaiting_pubsub.is_empty() {
-            self.delay_for_pubsub(undelivered.filter(|_| self.closes.is_empty()));
+            let awaited = undelivered.filter(|_| self.connections_to_close.is_empty());
+            self.hold_until_pubsub_delivered(awaited);
         }
         while let Some((ClientOrigin { core, connection }, buffer)) = self.buffers.pop_first() {
-            let ReplyBuffer { frames: bytes, local_replies: replies } = buffer;
-            match (core, is_local(connection)) {
-                (None, false) => effects.replies.push(Reply { connection, bytes }),
-                (None, true) => effects.local_replies.push(LocalReplies { connection, replies }),
-                (Some(to), false) => {
-                    let message = CoreMessage::Reply { connection, bytes };
-                    effects.core_sends.push(CoreSend { to, message });
-                }
-                (Some(to), true) => {
-                    let message = CoreMessage::LocalReplies(LocalReplies { connection, replies });
-                    effects.core_sends.push(CoreSend { to, message });
-                }
+            let ReplyBuffer { frames: bytes, gateway_replies: replies } = buffer;
+            let is_local = is_local_connection(connection);
+            if let Some(to) = core {
+                let message = if is_local {
+                    CoreMessage::RepliesForGateway(RepliesForGateway { connection, replies })
+                } else {
+                    CoreMessage::Reply { connection, bytes }
+                };
+                effects.core_sends.push(CoreSend { to, message });
+            } else if is_local {
+                effects.gateway_replies.push(RepliesForGateway { connection, replies });
+            } else {
+                effects.replies.push(Reply { connection, bytes });
             }
         }
-        effects.connections_to_close.append(&mut self.closes);
+        effects.connections_to_close.append(&mut self.connections_to_close);
         self.value_bytes = 0;
     }
 
-    /// Moves the replies that must wait for scripts' Pub/Sub messages out of the send buffers. Each connection's
-    /// replies keep their order.
+    /// Holds back buffered replies until the Pub/Sub messages that scripts published before them are delivered. Each
+    /// connection's replies keep their order.
     #[cold]
-    fn delay_for_pubsub(&mut self, undelivered: Option<RangeInclusive<u64>>) {
+    fn hold_until_pubsub_delivered(&mut self, undelivered: Option<RangeInclusive<u64>>) {
         let (first, last) = undelivered.map_or((u64::MAX, 0), RangeInclusive::into_inner);
         let own = std::mem::take(&mut self.buffers);
         self.awaiting_pubsub.extend((!own.is_empty()).then_some((last, own)));
         while let Some((_, buffers)) = self.awaiting_pubsub.pop_front_if(|(last, _)| *last < first)
         {
-            for (origin, ReplyBuffer { frames, local_replies }) in buffers {
-                let buffer = self.buffer(origin);
+            for (origin, ReplyBuffer { frames, gateway_replies }) in buffers {
+                let buffer = self.buffer_for_client(origin);
                 buffer.frames.extend(frames);
-                buffer.local_replies.extend(local_replies);
+                buffer.gateway_replies.extend(gateway_replies);
             }
         }
     }

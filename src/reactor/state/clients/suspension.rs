@@ -5,38 +5,38 @@ use sunstar_placement::ShardMap;
 use sunstar_raft as raft;
 
 use super::answers::entries::SuspendedEntry;
-use super::answers::rounds::PausedRead;
-use super::busy_notices::BusyNotices;
+use super::answers::rounds::SuspendedRead;
+use super::busy_notices::BusyNoticeTimer;
 use super::reads::ReadRound;
 use crate::messages::requests::Waiter;
 
 /// A core's scheduling state for long-running commands.
 #[derive(Default)]
-pub(crate) struct LongCommands {
+pub(crate) struct LongCommandScheduler {
     /// The number of the current event-loop turn.
     pub current_turn: u64,
-    /// The one group that may currently continue a command that has already run for many time slices.
-    heavy_group: Option<GroupId>,
+    /// The group whose turn it is to continue a very long command. Only one group per core may do so at a time.
+    heavy_command_group: Option<GroupId>,
     /// The groups whose waiting clients are due a notice that the group is busy.
-    pub notices_due: Vec<GroupId>,
-    /// The map epoch and the cached result of `slot_owner_count`.
+    pub groups_due_busy_notice: Vec<GroupId>,
+    /// The map epoch and the cached result of `slot_owning_group_count`.
     slot_owners_cache: (u64, usize),
 }
 
 #[derive(Default)]
 pub(crate) struct LongCommandState {
     /// The suspended entry or read. Set exactly while the machine is suspended.
-    pub suspended_task: Option<Box<SuspendedWork>>,
+    pub suspended_work: Option<Box<SuspendedWork>>,
     /// The event-loop turn in which the last suspended command finished.
-    pub last_finished_turn: Option<u64>,
+    pub finished_in_turn: Option<u64>,
     /// Whether reads go before the next entry, because the last long-running task was an entry and not a read.
-    pub serves_reads_first: bool,
-    pub busy_notices: BusyNotices,
+    pub serves_reads_before_apply: bool,
+    pub busy_notice_timer: BusyNoticeTimer,
 }
 
 impl LongCommandState {
     pub(super) fn waiters(&self) -> &[Waiter] {
-        match self.suspended_task.as_deref() {
+        match self.suspended_work.as_deref() {
             Some(SuspendedWork::Entry { waiters, .. }) => waiters,
             Some(SuspendedWork::Read { round, .. }) => &round.waiters,
             None => &[],
@@ -46,12 +46,12 @@ impl LongCommandState {
 
 pub(crate) enum SuspendedWork {
     Entry { entry: raft::Entry, waiters: Vec<Waiter>, continuation: SuspendedEntry },
-    Read { round: ReadRound, time: WallTime, continuation: PausedRead },
+    Read { round: ReadRound, time: WallTime, continuation: SuspendedRead },
 }
 
-impl LongCommands {
+impl LongCommandScheduler {
     /// Returns how many of this node's groups own slots, and so may each buffer a large reply. Cached per shard map.
-    pub(crate) fn slot_owner_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
+    pub(crate) fn slot_owning_group_count(&mut self, node: NodeId, map: &ShardMap) -> usize {
         if self.slot_owners_cache.0 != map.epoch {
             let owners = map.owning_groups().into_iter().filter_map(|group| map.group(group));
             self.slot_owners_cache =
@@ -63,12 +63,12 @@ impl LongCommands {
     /// Returns whether a group's suspended command may continue now. Only one heavy command runs at a time.
     pub(crate) fn may_resume(&mut self, group: GroupId, is_heavy: bool) -> bool {
         if !is_heavy {
-            self.release_heavy_group(group);
+            self.release_heavy_permit(group);
         }
-        !is_heavy || *self.heavy_group.get_or_insert(group) == group
+        !is_heavy || *self.heavy_command_group.get_or_insert(group) == group
     }
 
-    pub(crate) fn release_heavy_group(&mut self, group: GroupId) {
-        self.heavy_group.take_if(|heavy| *heavy == group);
+    pub(crate) fn release_heavy_permit(&mut self, group: GroupId) {
+        self.heavy_command_group.take_if(|heavy| *heavy == group);
     }
 }

@@ -2,12 +2,12 @@
 
 use sunstar_base::Time;
 use sunstar_kv::{DataLimit, Evictable, Machine, SizeLimit};
-use sunstar_wire::allowance::{GrowthLimitView, OnMemoryFull};
+use sunstar_wire::allowance::{OnMemoryFull, StateSizeLimitView};
 
 /// The shortages of memory that keep a replica from applying entries.
 #[derive(Debug, Default)]
-pub(crate) struct ApplyGate {
-    pub stall: Option<MemoryStall>,
+pub(crate) struct ApplyBackpressure {
+    pub memory_stall: Option<MemoryStall>,
     /// Whether applying is paused because a copy-on-write image of the state uses too much memory (`images`).
     pub is_paused: bool,
 }
@@ -18,30 +18,30 @@ pub(crate) struct MemoryStall {
     pub bytes_max: u64,
     /// When to next check this memory stall, in order to report it and try to resolve it.
     pub next_check_at: Time,
-    /// Whether the stall has lasted an election timeout. A shorter one is only a wait for memory from other cores.
+    /// Whether applying has been blocked for an election timeout. Shorter waits, for other cores' memory, are normal.
     pub has_timed_out: bool,
     /// Whether the memory shortage has been reported to the operator.
     pub is_reported: bool,
 }
 
-/// Applies an entry's state size limit (allowance) to `machine`. An entry without one was proposed before its leader
-/// knew that it needs one, so every command in it that grows the state is deferred for a retry.
+/// Reads from a log entry how large it may grow the state, and sets that limit on `machine`. If the leader proposed the
+/// entry without a limit, not yet knowing it needs one, all its commands that grow the state must be retried.
 #[inline]
-pub(crate) fn apply_size_limit(machine: &mut Machine, payload: &[u8]) {
-    let limit = GrowthLimitView::from_entry(payload);
+pub(crate) fn apply_entry_size_limit(machine: &mut Machine, payload: &[u8]) {
+    let limit = StateSizeLimitView::from_entry(payload);
     let (bytes_max, excess) =
         limit.map_or((0, OnMemoryFull::Defer), |it| (it.bytes_max, it.on_full));
-    machine.set_limit(SizeLimit { bytes_max, is_hard: excess == OnMemoryFull::Reject });
-    if excess == OnMemoryFull::DeferWithLocks {
+    machine.set_size_limit(SizeLimit { bytes_max, is_hard: excess == OnMemoryFull::Reject });
+    if excess == OnMemoryFull::DeferAndRenewLocks {
         machine.renew_pipeline_locks();
     }
     if let Some(bound) = limit.and_then(|it| it.maxmemory) {
-        let evictable_keys = match (bound.counts_persistent, bound.counts_expiring) {
+        let evictable_keys = match (bound.counts_keys_without_ttl, bound.counts_keys_with_ttl) {
             (true, true) => Evictable::None,
-            (true, false) => Evictable::Expiring,
-            (false, _) => Evictable::All,
+            (true, false) => Evictable::ExpiringKeys,
+            (false, _) => Evictable::AllKeys,
         };
-        let (bytes_max, is_hard_limit) = (bound.bytes_max, bound.is_hard);
-        machine.set_data_limit(DataLimit { bytes_max, evictable_keys, is_hard_limit });
+        let (bytes_max, is_hard) = (bound.bytes_max, bound.is_hard);
+        machine.set_data_limit(DataLimit { bytes_max, evictable_keys, is_hard });
     }
 }

@@ -11,35 +11,35 @@
 
 use sunstar_base::{CoreId, Micros, Time};
 
-use crate::messages::memory::{CoreMemoryReport, CoreShare, UsageBytes};
+use crate::messages::memory::{CoreMemoryReport, CoreMemoryShare, UsageBytes};
 
 /// The minimum interval between memory redistributions. Without it a full node under load would do nothing else.
-const ROUND_PAUSE: Micros = Micros::from_millis(1);
+const MEMORY_REBALANCE_PAUSE: Micros = Micros::from_millis(1);
 
 /// Core 0's state for redistributing the node's memory among the cores.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBalancer {
     /// Each core's memory report, while memory is being redistributed among the cores; otherwise empty.
     reports: Vec<Option<CoreMemoryReport>>,
-    is_round_requested: bool,
-    next_round_at: Time,
+    is_rebalance_requested: bool,
+    next_rebalance_at: Time,
 }
 
 impl MemoryBalancer {
-    pub(crate) const fn request_round(&mut self) {
-        self.is_round_requested = true;
+    pub(crate) const fn request_rebalance(&mut self) {
+        self.is_rebalance_requested = true;
     }
 
     /// Returns when the node's memory is next redistributed among its cores, if that was requested.
     pub(super) fn deadline(&self) -> Option<Time> {
-        (self.is_round_requested && self.reports.is_empty()).then_some(self.next_round_at)
+        (self.is_rebalance_requested && self.reports.is_empty()).then_some(self.next_rebalance_at)
     }
 
-    /// Starts a redistribution round if one is due. Returns whether it did.
-    pub(crate) fn maybe_begin_round(&mut self, now: Time, smp: u16) -> bool {
+    /// Starts redividing the node's memory among its cores, if that is due. Returns whether it started.
+    pub(crate) fn maybe_begin_rebalance(&mut self, now: Time, smp: u16) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         if is_due {
-            (self.is_round_requested, self.reports) = (false, vec![None; smp.into()]);
+            (self.is_rebalance_requested, self.reports) = (false, vec![None; smp.into()]);
         }
         is_due
     }
@@ -55,62 +55,65 @@ impl MemoryBalancer {
         if self.reports.iter().any(Option::is_none) {
             return None;
         }
-        self.next_round_at = now + ROUND_PAUSE;
+        self.next_rebalance_at = now + MEMORY_REBALANCE_PAUSE;
         Some(self.reports.drain(..).flatten().collect())
     }
 }
 
-/// Divides the node's `memory` among its cores. Also divides `overdrawn`, the higher limit that applies to entries
-/// without a memory reservation.
+/// Divides two node-wide limits among the cores: the normal `memory`, and the higher `overdrawn`, which is used when
+/// applying log entries for which no memory was reserved.
 pub(crate) fn divide_memory(
     reports: &[CoreMemoryReport],
     memory: u64,
     overdrawn: u64,
-) -> Vec<CoreShare> {
+) -> Vec<CoreMemoryShare> {
     let add =
         |sum: UsageBytes, stats: &CoreMemoryReport| sum.combine(stats.usage, u64::saturating_add);
     let total = reports.iter().fold(UsageBytes::default(), add);
-    let mut shares: Vec<CoreShare> = reports
-        .iter()
-        .map(|CoreMemoryReport { usage, .. }| CoreShare {
-            bytes: usage.total,
-            state_bytes_max: usage.state_bytes,
-            other_cores_usage: total.combine(*usage, u64::saturating_sub),
-            ..CoreShare::default()
-        })
-        .collect();
+    let in_use = |CoreMemoryReport { usage, .. }: &CoreMemoryReport| CoreMemoryShare {
+        bytes: usage.total,
+        state_bytes_max: usage.state_bytes,
+        other_cores_usage: total.combine(*usage, u64::saturating_sub),
+        ..CoreMemoryShare::default()
+    };
+    let mut shares: Vec<_> = reports.iter().map(in_use).collect();
     let (mut free, mut spare) =
         (memory.saturating_sub(total.total), overdrawn.saturating_sub(total.state_bytes));
     let (mut is_contended, mut is_outranked) = (false, false);
-    for (share, CoreMemoryReport { demand, .. }) in shares.iter_mut().zip(reports) {
-        share.has_lower_priority = is_outranked;
-        is_outranked |= demand.needed > 0;
-        is_contended |= demand.needed > free;
-        share.bytes += take_up_to(&mut free, demand.needed);
+    for (share, CoreMemoryReport { missing_memory: demand, .. }) in shares.iter_mut().zip(reports) {
+        share.must_yield_to_other_core = is_outranked;
+        is_outranked |= demand.needed_bytes > 0;
+        is_contended |= demand.needed_bytes > free;
+        share.bytes += take_up_to(&mut free, demand.needed_bytes);
         // Grant all or nothing, because a stalled entry cannot be applied with only part of the memory that it needs.
-        if demand.stalled_bytes <= spare {
-            share.state_bytes_max += take_up_to(&mut spare, demand.stalled_bytes);
+        if demand.stalled_growth_bytes <= spare {
+            share.state_bytes_max += take_up_to(&mut spare, demand.stalled_growth_bytes);
         }
     }
-    for (share, CoreMemoryReport { demand, .. }) in shares.iter_mut().zip(reports) {
+    for (share, CoreMemoryReport { missing_memory: demand, .. }) in shares.iter_mut().zip(reports) {
         share.bytes += take_up_to(&mut free, demand.wanted_bytes);
     }
     for (share, left) in shares.iter_mut().zip((1..=reports.len() as u64).rev()) {
         let (free_share, spare_share) = (free / left, spare / left);
         share.bytes += take_up_to(&mut free, free_share);
         share.state_bytes_max += take_up_to(&mut spare, spare_share);
-        share.is_contended = is_contended;
+        share.must_release_unused_memory = is_contended;
         if total.total > memory {
             share.bytes = 0;
         }
     }
-    set_displayed_shares(&mut shares, reports, memory);
+    set_memory_shares_for_status(&mut shares, reports, memory);
     shares
 }
 
-/// Computes each core's share of `memory` for status reports, so that each core looks about as full as the node.
-fn set_displayed_shares(shares: &mut [CoreShare], reports: &[CoreMemoryReport], memory: u64) {
-    /// In status reports, 1/N of the node's memory counts as used equally by all cores, so an empty core has a share.
+/// Divides `memory` among the cores for display only, so that each shows about the node's percentage in use.
+fn set_memory_shares_for_status(
+    shares: &mut [CoreMemoryShare],
+    reports: &[CoreMemoryReport],
+    memory: u64,
+) {
+    /// Status reports divide the node's memory among cores by their data size. So that an empty core gets a share too,
+    /// the memory divided by this number is counted as extra data, spread evenly over all cores.
     const EVEN_SHARE_DIVISOR: u64 = 16;
     let state: u64 = reports.iter().map(|stats| stats.usage.state_bytes).sum();
     let cores = reports.len() as u64;
@@ -122,7 +125,7 @@ fn set_displayed_shares(shares: &mut [CoreShare], reports: &[CoreMemoryReport], 
         let part = u128::from(left) * u128::from(weight) / u128::from(weights.max(1));
         let part = take_up_to(&mut left, u64::try_from(part).expect("a part of what is left"));
         weights -= weight;
-        share.displayed_bytes = if state > memory { part } else { usage.state_bytes + part };
+        share.bytes_for_status = if state > memory { part } else { usage.state_bytes + part };
     }
 }
 
@@ -135,16 +138,17 @@ fn take_up_to(from: &mut u64, bytes: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::messages::memory::MemoryDemand;
+    use crate::messages::memory::MissingMemory;
 
-    fn report(total: u64, needed: u64, wanted_bytes: u64) -> CoreMemoryReport {
+    fn report(total: u64, needed_bytes: u64, wanted_bytes: u64) -> CoreMemoryReport {
         let usage = UsageBytes { state_bytes: total, total, ..UsageBytes::default() };
-        CoreMemoryReport { usage, demand: MemoryDemand { needed, wanted_bytes, stalled_bytes: 0 } }
+        let missing_memory = MissingMemory { needed_bytes, wanted_bytes, ..Default::default() };
+        CoreMemoryReport { usage, missing_memory }
     }
 
     fn core_shares(reports: &[CoreMemoryReport]) -> (Vec<u64>, bool) {
         let shares = divide_memory(reports, 1_000, 1_250);
-        (shares.iter().map(|it| it.bytes).collect(), shares[0].is_contended)
+        (shares.iter().map(|it| it.bytes).collect(), shares[0].must_release_unused_memory)
     }
 
     #[test]
@@ -155,15 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_holds_too_much_reserves_nothing() {
+    fn a_node_over_its_memory_limit_lets_no_core_reserve_more() {
         let shares = divide_memory(&[report(1_500, 0, 0), report(500, 0, 10)], 1_000, 1_250);
-        let given: Vec<_> =
-            shares.iter().map(|it| (it.bytes, it.displayed_bytes, it.state_bytes_max)).collect();
-        assert_eq!(given, [(0, 750, 1_500), (0, 250, 500)]);
+        let given = shares.iter().map(|it| (it.bytes, it.bytes_for_status, it.state_bytes_max));
+        assert_eq!(given.collect::<Vec<_>>(), [(0, 750, 1_500), (0, 250, 500)]);
     }
 
     #[test]
-    fn shares_add_up_to_the_memory() {
+    fn per_core_shares_add_up_to_the_node_memory() {
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..1_000 {
             let cores = random.usize(1..10);
@@ -171,7 +174,7 @@ mod tests {
             let reports: Vec<CoreMemoryReport> = (0..cores).map(|_| any()).collect();
             let shares = divide_memory(&reports, 1_000, 1_250);
             assert_eq!(shares.iter().map(|it| it.bytes).sum::<u64>(), 1_000);
-            assert_eq!(shares.iter().map(|it| it.displayed_bytes).sum::<u64>(), 1_000);
+            assert_eq!(shares.iter().map(|it| it.bytes_for_status).sum::<u64>(), 1_000);
             assert_eq!(shares.iter().map(|it| it.state_bytes_max).sum::<u64>(), 1_250);
             assert!(shares.iter().zip(&reports).all(|(it, told)| it.bytes >= told.usage.total));
         }

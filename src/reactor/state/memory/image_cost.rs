@@ -2,12 +2,13 @@
 
 use sunstar_base::{GroupId, Micros, NodeId, Slot};
 
-/// Writes are paused for a copy-on-write image only if it has been read within this time.
+/// A copy-on-write snapshot that has not been read for this long counts as idle. Client writes are not paused to limit
+/// the memory of an idle one.
 pub(crate) const IDLE_TIMEOUT: Micros = Micros::from_secs(2);
 
 /// The purpose for which a copy-on-write image of a group is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ImageUse {
+pub(crate) enum CowImagePurpose {
     Disk,
     Member(NodeId),
     Move(Slot),
@@ -16,12 +17,12 @@ pub(crate) enum ImageUse {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ImageCost {
+pub(crate) struct CowImageMemoryCost {
     pub group: GroupId,
-    pub used_for: ImageUse,
+    pub purpose: CowImagePurpose,
     /// The bytes retained only by the copy-on-write image: currently, and in the worst case.
     pub bytes: u64,
     pub bytes_max: u64,
-    /// Whether an image that exceeds the budget pauses writes instead of being dropped.
-    pub is_pinned: bool,
+    /// Whether this in-memory snapshot is kept even when it exceeds its memory budget, by pausing writes.
+    pub is_undroppable: bool,
 }

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use sunstar_base::collections::VecSet;
 use sunstar_base::{GroupId, Time};
 
-use self::apply_gate::ApplyGate;
-use self::pressure::{GroupEviction, MemoryPressure};
+use self::apply_gate::ApplyBackpressure;
+use self::pressure::{GroupEvictionState, MemoryPressure};
 use self::reservations::Reservations;
 use self::reserver::MemoryReserver;
 use self::share::MemoryShare;
@@ -31,17 +31,17 @@ pub(crate) struct CoreMemory {
     /// came.
     pub waiting_groups: Vec<GroupId>,
     /// The groups whose next entry cannot be applied until memory is free.
-    pub stalled_groups: VecSet<GroupId>,
+    pub apply_stalled_groups: VecSet<GroupId>,
     /// The timers for rechecking each group's memory requests and stalls. Firing early is harmless.
-    pub timers: BTreeSet<(Time, GroupId)>,
+    pub recheck_timers: BTreeSet<(Time, GroupId)>,
     /// The earliest time at which unused reservations are reclaimed again.
-    pub reclaim_at: Time,
+    pub reclaim_reservations_at: Time,
     /// How many replicas are in the core's tables.
     pub replica_count: u64,
     /// The approximate bytes held only by this core's copy-on-write images (`images`).
-    pub image_bytes: u64,
+    pub cow_image_bytes: u64,
     /// The groups that need a snapshot because their state has shrunk.
-    pub shrunk_groups: VecSet<GroupId>,
+    pub shrunk_groups_to_snapshot: VecSet<GroupId>,
 }
 
 impl CoreMemory {
@@ -50,80 +50,90 @@ impl CoreMemory {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let alarm = self.timers.first().map(|&(at, _)| at);
+        let alarm = self.recheck_timers.first().map(|&(at, _)| at);
         alarm.into_iter().chain(self.share.deadline()).chain(self.pressure.eviction_check_at).min()
     }
 
     /// Returns the approximate number of replicas on the node.
-    pub(crate) fn node_replicas(&self) -> u64 {
+    pub(crate) fn node_replica_count(&self) -> u64 {
         (self.replica_count + self.share.other_cores_usage().replica_count).max(1)
     }
 }
 
 /// One replica's reservations and requests for memory.
 #[derive(Default)]
-pub(crate) struct ReplicaMemory {
+pub(crate) struct ReplicaMemoryState {
     /// The memory that the replica has reserved, and for which proposers.
     pub reservations: Reservations,
     /// The replica's memory request to the members, if it proposes commands or imports slots.
     pub reserver: Option<Box<MemoryReserver>>,
-    pub apply_gate: ApplyGate,
-    pub eviction: GroupEviction,
-    /// The state machine's peak size in bytes since the last snapshot that its shrinking triggered.
+    pub apply_backpressure: ApplyBackpressure,
+    pub eviction: GroupEvictionState,
+    /// The state machine's peak size in bytes. Shrinking far below it triggers a snapshot, which resets the peak.
     pub peak_bytes: u64,
-    /// Whether the recovered log's entries carry memory limits, even if the state has not reached that version yet.
-    pub expects_size_limits: bool,
-    /// The replica's entry in `CoreMemory::timers`.
+    /// Whether the log entries found at startup carry memory limits. The state machine's cluster version cannot show
+    /// that until the upgrade entry has been replayed.
+    pub log_has_size_limits: bool,
+    /// The replica's entry in `CoreMemory::recheck_timers`.
     pub timer: Option<Time>,
 }
 
-impl ReplicaMemory {
+impl ReplicaMemoryState {
     /// Sets the timer that rechecks this replica's memory needs to `at` or earlier. `group` is the replica's group.
     pub(crate) fn schedule_check(&mut self, memory: &mut CoreMemory, group: GroupId, at: Time) {
         if self.timer.is_none_or(|alarm| at < alarm) {
             if let Some(later) = self.timer.replace(at) {
-                memory.timers.remove(&(later, group));
+                memory.recheck_timers.remove(&(later, group));
             }
-            memory.timers.insert((at, group));
+            memory.recheck_timers.insert((at, group));
         }
     }
 }
 
 /// The bytes that one replica holds, or all replicas of a core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_field_names, reason = "each name carries its unit")]
 pub(crate) struct MemoryUsage {
     /// The bytes of the state machine: its data and its working memory.
-    pub state: u64,
-    /// The part of `state` that is data; 0 unless the cluster has `maxmemory` or evicts.
+    pub state_bytes: u64,
+    /// The bytes of `state_bytes` that are user data, not working memory. 0 unless `maxmemory` or eviction is configured.
     pub data_bytes: u64,
     /// The part of `data_bytes` that the cluster's policy may evict.
-    pub evictable: u64,
+    pub evictable_bytes: u64,
     /// The bytes of non-evictable data that prepared transactions are going to remove.
-    pub pending_removal: u64,
+    pub pending_removal_bytes: u64,
     /// The bytes of memory reserved for the state machine to grow beyond its current size.
-    pub reserved: u64,
+    pub reserved_bytes: u64,
     /// Log entries in memory, applied or not.
-    pub entry_bytes: u64,
+    pub log_entry_bytes: u64,
     /// The bytes of client frames and control commands that are not yet in an entry.
     pub command_bytes: u64,
     /// Frames of reads that are not yet answered.
-    pub read_bytes: u64,
+    pub pending_read_bytes: u64,
     /// The bytes of a snapshot being received, or of the state restored from it.
-    pub incoming_snapshot: u64,
+    pub incoming_snapshot_bytes: u64,
 }
 
 impl MemoryUsage {
     /// Updates a core's totals for a replica that held `before` and now holds `after`.
     pub(crate) fn apply_change(&mut self, before: Self, after: Self) {
         let replace = |total: &mut u64, before, after| *total = *total - before + after;
-        replace(&mut self.state, before.state, after.state);
+        replace(&mut self.state_bytes, before.state_bytes, after.state_bytes);
         replace(&mut self.data_bytes, before.data_bytes, after.data_bytes);
-        replace(&mut self.evictable, before.evictable, after.evictable);
-        replace(&mut self.pending_removal, before.pending_removal, after.pending_removal);
-        replace(&mut self.reserved, before.reserved, after.reserved);
-        replace(&mut self.entry_bytes, before.entry_bytes, after.entry_bytes);
+        replace(&mut self.evictable_bytes, before.evictable_bytes, after.evictable_bytes);
+        replace(
+            &mut self.pending_removal_bytes,
+            before.pending_removal_bytes,
+            after.pending_removal_bytes,
+        );
+        replace(&mut self.reserved_bytes, before.reserved_bytes, after.reserved_bytes);
+        replace(&mut self.log_entry_bytes, before.log_entry_bytes, after.log_entry_bytes);
         replace(&mut self.command_bytes, before.command_bytes, after.command_bytes);
-        replace(&mut self.read_bytes, before.read_bytes, after.read_bytes);
-        replace(&mut self.incoming_snapshot, before.incoming_snapshot, after.incoming_snapshot);
+        replace(&mut self.pending_read_bytes, before.pending_read_bytes, after.pending_read_bytes);
+        replace(
+            &mut self.incoming_snapshot_bytes,
+            before.incoming_snapshot_bytes,
+            after.incoming_snapshot_bytes,
+        );
     }
 }

@@ -1,127 +1,132 @@
 //! The members' answers to a proposer that asks them to reserve memory.
 
 use sunstar_base::{Micros, NodeId, Time};
-use sunstar_wire::peer::{MemoryOffer, ReservationStatus};
+use sunstar_wire::peer::MemoryOffer;
+use sunstar_wire::peer::ReservationStatus::{self, Evicting, Exhausted, Pending};
 
-/// The divisor N: a member that has never answered times out after 1/N of an election timeout instead of a whole one.
-/// It is usually the previous leader, whose failure has already cost clients an election.
-const FIRST_TIMEOUT_DIVISOR: u64 = 4;
+/// The election timeout divided by this is how long to wait for a member that has never answered. The wait is short
+/// because that member is usually the failed previous leader, and clients have already waited for an election.
+const FIRST_REPLY_TIMEOUT_DIVISOR: u64 = 4;
 
-/// Each member's latest answer to the proposer's memory requests.
+/// Slots that move between two groups on the same node may use extra memory: the node's limit divided by this.
+const SLOT_MOVE_HEADROOM_DIVISOR: u64 = 16;
+
+/// Each member's latest answer when the node that proposes commands asked it to reserve memory.
 #[derive(Debug, Default)]
-pub(crate) struct MemoryOffers(Vec<MemberOffer>);
+pub(crate) struct MemberMemoryOffers(Vec<MemberMemoryOffer>);
 
 #[derive(Debug)]
-struct MemberOffer {
+struct MemberMemoryOffer {
     node: NodeId,
-    /// The member's last offer, capped by later requests. `None` before its first answer, and after it has timed out.
+    /// The memory that the member last offered to reserve, lowered if less was requested since. `None` before the
+    /// member's first answer, and after it has timed out.
     offer: Option<MemoryOffer>,
     /// Since when the member has left a request unanswered.
-    silent_since: Option<Time>,
+    unanswered_since: Option<Time>,
     /// Whether the member is down or unresponsive, so that reservations ignore it until it answers.
-    is_excluded: bool,
+    is_down_or_unresponsive: bool,
 }
 
-impl MemoryOffers {
+impl MemberMemoryOffers {
     /// Replaces the list of group members, keeping the memory grants of the members that stay.
     pub(crate) fn set_members(&mut self, nodes: impl Iterator<Item = NodeId>) {
         let mut before = std::mem::take(&mut self.0);
         for node in nodes {
             let known = before.iter().position(|member| member.node == node);
-            self.0.push(known.map_or_else(|| MemberOffer::new(node), |at| before.swap_remove(at)));
+            let known = known.map(|at| before.swap_remove(at));
+            self.0.push(known.unwrap_or(MemberMemoryOffer::new(node)));
         }
     }
 
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    pub(crate) fn member_node_ids(&self) -> Vec<NodeId> {
         self.0.iter().map(|member| member.node).collect()
     }
 
-    /// Forgets the offer of a node that is down or has restarted, whose reservation is gone.
-    /// Returns whether it is a member.
+    /// Forgets the memory that `node` had reserved, as it is down or has restarted. Returns whether it is a member.
     pub(crate) fn forget_offer(&mut self, node: NodeId, is_up: bool) -> bool {
         let Some(member) = self.0.iter_mut().find(|it| it.node == node) else { return false };
-        *member = MemberOffer { is_excluded: !is_up, ..MemberOffer::new(node) };
+        *member = MemberMemoryOffer::new(node);
+        member.is_down_or_unresponsive = !is_up;
         true
     }
 
     /// Records that all members were asked to reserve memory, and caps their earlier grants at `ceiling` bytes.
     pub(crate) fn begin(&mut self, now: Time, ceiling: u64, is_up: impl Fn(NodeId) -> bool) {
         for member in &mut self.0 {
-            member.silent_since.get_or_insert(now);
-            member.is_excluded |= !is_up(member.node);
+            member.unanswered_since.get_or_insert(now);
+            member.is_down_or_unresponsive |= !is_up(member.node);
             if let Some(offer) = &mut member.offer {
                 offer.bytes = offer.bytes.min(ceiling);
             }
         }
     }
 
-    /// Records a member's reply to a memory request. Only a reply to the current request, `number`, updates its grant.
+    /// Records a member's reply to a request to reserve memory. The amount counts only if it answers request `number`.
     pub(crate) fn record(&mut self, now: Time, node: NodeId, offer: MemoryOffer, number: u64) {
         let Some(member) = self.0.iter_mut().find(|member| member.node == node) else { return };
         let is_current = offer.number == number;
         if is_current {
-            (member.offer, member.is_excluded) = (Some(offer), false);
+            (member.offer, member.is_down_or_unresponsive) = (Some(offer), false);
         }
-        member.silent_since = (!member.has_answered(number)).then_some(now);
+        member.unanswered_since = (!member.has_answered(number)).then_some(now);
     }
 
     /// Excludes from memory reservations the members that have not answered a request in time.
-    pub(crate) fn exclude_silent(&mut self, now: Time, timeout: Micros) {
+    pub(crate) fn exclude_unresponsive_members(&mut self, now: Time, timeout: Micros) {
         for member in &mut self.0 {
-            let part = if member.offer.is_some() { 1 } else { FIRST_TIMEOUT_DIVISOR };
-            if member.silent_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
-                (member.offer, member.is_excluded) = (None, true);
+            let part = if member.offer.is_some() { 1 } else { FIRST_REPLY_TIMEOUT_DIVISOR };
+            if member.unanswered_since.is_some_and(|since| now.since(since).0 >= timeout.0 / part) {
+                (member.offer, member.is_down_or_unresponsive) = (None, true);
             }
         }
     }
 
     /// Returns the members that have not given a final answer to the request `number`.
     pub(crate) fn pending_members(&self, number: u64) -> impl Iterator<Item = NodeId> {
-        self.active_members().filter(move |it| !it.has_answered(number)).map(|it| it.node)
+        self.non_excluded_members().filter(move |it| !it.has_answered(number)).map(|it| it.node)
     }
 
-    /// Returns the smallest state size that any member has reserved memory for; `default` replaces a missing answer.
+    /// Returns the fewest bytes that any member has reserved for the group. One that has not answered counts as `default`.
     pub(super) fn smallest_offer(&self, default: u64) -> u64 {
-        let offered = self.active_members().map(|it| it.offer.map_or(default, |offer| offer.bytes));
+        let offered =
+            self.non_excluded_members().map(|it| it.offer.map_or(default, |offer| offer.bytes));
         offered.min().unwrap_or(default)
     }
 
-    /// Returns the smallest reservation of any member, after adding `1 / part` of each lender's memory to its own.
-    pub(crate) fn smallest_with_loans(&self, default: u64, lenders: &[NodeId], part: u64) -> u64 {
-        let offered = self.active_members().map(|it| {
-            let loan = |offer: MemoryOffer| {
-                if lenders.contains(&it.node) { offer.memory / part } else { 0 }
-            };
-            it.offer.map_or(default, |offer| offer.bytes.saturating_add(loan(offer)))
+    /// Returns the fewest bytes that any member has reserved for the group. A member in `lenders` counts as having
+    /// reserved an additional `1 / SLOT_MOVE_HEADROOM_DIVISOR` of its node's memory.
+    pub(crate) fn smallest_offer_with_loans(&self, default: u64, lenders: &[NodeId]) -> u64 {
+        let offered = self.non_excluded_members().map(|it| {
+            let Some(offer) = it.offer else { return default };
+            let lendable = if lenders.contains(&it.node) { offer.memory_limit } else { 0 };
+            offer.bytes.saturating_add(lendable / SLOT_MOVE_HEADROOM_DIVISOR)
         });
         offered.min().unwrap_or(default)
     }
 
-    /// Returns the answer of the member that offers the least memory. Ties go to the least favourable answer.
+    /// Returns the status sent by the member that reserved the least. On a tie, `Exhausted` wins, then `Evicting`.
     pub(super) fn smallest_offer_status(&self) -> Option<ReservationStatus> {
         let offers = self.0.iter().filter_map(|member| member.offer);
-        let rank = |status| {
-            (status != ReservationStatus::Exhausted, status != ReservationStatus::Evicting)
-        };
-        offers.min_by_key(|offer| (offer.bytes, rank(offer.verdict))).map(|offer| offer.verdict)
+        let rank = |status| (status != Exhausted, status != Evicting);
+        offers.min_by_key(|offer| (offer.bytes, rank(offer.status))).map(|offer| offer.status)
     }
 
     /// Returns the members that have answered a memory request, each with its `--memory` limit.
     pub(crate) fn memory_limits(&self) -> impl Iterator<Item = (NodeId, u64)> {
-        self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory)))
+        self.0.iter().filter_map(|member| Some((member.node, member.offer?.memory_limit)))
     }
 
-    fn active_members(&self) -> impl Iterator<Item = &MemberOffer> {
-        self.0.iter().filter(|member| !member.is_excluded)
+    fn non_excluded_members(&self) -> impl Iterator<Item = &MemberMemoryOffer> {
+        self.0.iter().filter(|member| !member.is_down_or_unresponsive)
     }
 }
 
-impl MemberOffer {
+impl MemberMemoryOffer {
     const fn new(node: NodeId) -> Self {
-        Self { node, offer: None, silent_since: None, is_excluded: false }
+        Self { node, offer: None, unanswered_since: None, is_down_or_unresponsive: false }
     }
 
     fn has_answered(&self, number: u64) -> bool {
-        self.offer.is_some_and(|it| it.number == number && it.verdict != ReservationStatus::Pending)
+        self.offer.is_some_and(|it| it.number == number && it.status != Pending)
     }
 }

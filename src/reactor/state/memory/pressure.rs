@@ -4,7 +4,7 @@ use sunstar_base::eviction::Eviction;
 use sunstar_base::{CoreId, GroupId, Index, Term, Time};
 use sunstar_kv::Evictable;
 
-use crate::messages::memory::{EvictionQuota, EvictionReport, Shortfall};
+use crate::messages::memory::{EvictionQuota, EvictionReport, MemoryShortfall};
 
 /// A core's state of eviction and `maxmemory`.
 #[derive(Debug, Default)]
@@ -19,10 +19,10 @@ pub(crate) struct MemoryPressure {
     /// Whether core 0 has asked this core to poll its groups for eviction candidates, and the poll has not started.
     pub eviction_poll_requested: bool,
     /// This core's running poll of its groups' leaders for data sizes and eviction candidates.
-    pub poll: Option<EvictionPoll>,
-    /// The eviction quotas from core 0 that are not yet forwarded to the groups' leaders.
+    pub eviction_poll: Option<EvictionPoll>,
+    /// How much each group must evict, as decided by core 0. Kept here until forwarded to the groups' leaders.
     pub quotas: Vec<EvictionQuota>,
-    /// The node's evictable bytes that commands were using at the last eviction poll, and when that value expires.
+    /// The bytes of otherwise evictable keys that commands were using at the last check, and when that figure expires.
     pub in_use_bytes: (u64, Time),
     /// The core's count of evicted keys at the last eviction check, and when that count last rose.
     pub evicted_keys: (u64, Option<Time>),
@@ -33,7 +33,7 @@ pub(crate) struct MemoryPressure {
 /// One core's query to its groups' leaders for their data sizes and eviction candidates.
 #[derive(Debug)]
 pub(crate) struct EvictionPoll {
-    pub number: u64,
+    pub poll_id: u64,
     /// When the core stops waiting for the leaders' eviction reports.
     pub deadline: Time,
     /// The groups whose leaders have not answered.
@@ -44,14 +44,14 @@ pub(crate) struct EvictionPoll {
 /// Core 0's state of the node-wide poll for eviction candidates. Only one poll runs at a time.
 #[derive(Debug, Default)]
 pub(crate) struct NodeEvictionPoll {
-    /// The largest memory shortfall for which the next eviction poll must evict keys.
-    pub shortfall: Option<Shortfall>,
+    /// The largest amount of missing memory reported so far, which the next eviction round must free.
+    pub shortfall: Option<MemoryShortfall>,
     /// The memory shortfall for which the current eviction poll must evict keys.
-    pub current_shortfall: Option<Shortfall>,
+    pub current_shortfall: Option<MemoryShortfall>,
     /// The number of cores that have yet to send their eviction reports; 0 between polls.
     pub pending_cores: u16,
     /// The groups' eviction reports received so far, by core.
-    pub reports: Vec<(CoreId, Vec<EvictionReport>)>,
+    pub reports_by_core: Vec<(CoreId, Vec<EvictionReport>)>,
     /// The earliest time of the next poll for eviction candidates.
     pub next_poll_at: Time,
 }
@@ -65,7 +65,7 @@ impl MemoryPressure {
 
     #[inline]
     pub(crate) fn evictable_keys(&self) -> Evictable {
-        Evictable::from_policy(self.eviction_config.map(|rule| rule.policy))
+        Evictable::from_eviction_policy(self.eviction_config.map(|rule| rule.policy))
     }
 
     pub(crate) fn schedule_eviction_check(&mut self, at: Time) {
@@ -74,15 +74,16 @@ impl MemoryPressure {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct GroupEviction {
+pub(crate) struct GroupEvictionState {
     /// The eviction that members have requested and that is not yet proposed.
     pub quota: Option<EvictionQuota>,
     /// The position of the last proposed eviction entry, and the bytes that it evicts.
-    pub last_proposal: ((Term, Index), u64),
-    /// The cached sample of eviction ranks and its expiry. Members that get the same sample make the same choice.
-    pub sampled_ranks: Option<(Vec<(u64, u64)>, Time)>,
+    pub last_proposed_eviction: ((Term, Index), u64),
+    /// The eviction priorities and sizes of some random keys, and when this sample expires. It is cached so that the
+    /// members get the same sample, and so make the same choice.
+    pub cached_key_sample: Option<(Vec<(u64, u64)>, Time)>,
     /// The smallest data size seen since eviction fell behind (one entry cannot evict enough keys); otherwise `None`.
-    pub lagging_data_min: Option<u64>,
-    /// Whether commands wait for eviction, because the data has grown beyond `lagging_data_min`.
-    pub holds_commands: bool,
+    pub lowest_bytes_while_behind: Option<u64>,
+    /// Whether commands are held back so that eviction can catch up: the data has kept growing past `lowest_bytes_while_behind`.
+    pub commands_await_eviction: bool,
 }

@@ -8,9 +8,9 @@ use sunstar_wire::peer::{ReservationStatus, ReserveRequest};
 pub(crate) struct Reservations {
     /// One reservation for each node that proposes commands, or did.
     pub by_node: Vec<Reservation>,
-    /// The former sizes of lowered reservations, which entries in flight may still use.
-    pub expiring: Vec<ExpiringReservation>,
-    /// The largest size in `by_node` and `expiring`.
+    /// Memory reservations that were reduced, but keep their old size while log entries in flight may rely on it.
+    pub expiring_former_sizes: Vec<ExpiringReservation>,
+    /// The largest size in `by_node` and `expiring_former_sizes`.
     pub bytes: u64,
 }
 
@@ -23,33 +23,33 @@ pub(crate) struct Reservation {
     /// The state machine size, in bytes, for which memory is reserved.
     pub bytes: u64,
     /// The last answer to the proposing node's memory request; `None` while that request is unanswered.
-    pub last_answer: Option<ReservationStatus>,
+    pub last_reported_status: Option<ReservationStatus>,
     /// The round of memory redistribution among cores that the answer waits for, if any.
     pub awaited_rebalance: Option<u64>,
-    /// The deadline for other groups to release memory, and when that deadline is forgotten. The deadline outlives the
-    /// request, so that later requests do not wait for the same memory again.
+    /// Until when to wait for other groups to release memory, and when to reset that deadline. It is kept after the
+    /// request ends, so that later requests do not each wait again for memory that is not being released.
     pub reclaim_deadlines: Option<(Time, Time)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ExpiringReservation {
     pub bytes: u64,
-    pub until: ReservationEnd,
+    pub until: ReservationExpiry,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ReservationEnd {
+pub(crate) enum ReservationExpiry {
     /// The memory reservation expires once the entry with this term and index, or one of a later term, is applied.
-    Applied(Term, Index),
-    /// The memory reservation expires at this time. Used for entries of a multi-leader group's other logs, whose index
-    /// in the combined order is not known yet.
-    Time(Time),
+    WhenEntryApplied(Term, Index),
+    /// The reservation expires at this time rather than at a log index. Used for a multi-leader group's extra logs,
+    /// because their entries get their final index only when the logs are merged.
+    AtTime(Time),
 }
 
 impl Reservations {
-    /// Whether applying an entry of `term` may release one of the memory reservations.
-    pub(crate) fn may_expire(&self, term: Term) -> bool {
-        !self.expiring.is_empty()
+    /// Whether any memory reservation may expire when an entry of Raft term `term` is applied.
+    pub(crate) fn any_may_expire_in_term(&self, term: Term) -> bool {
+        !self.expiring_former_sizes.is_empty()
             || self.by_node.iter().any(|reservation| reservation.has_expired(term))
     }
 
@@ -58,13 +58,14 @@ impl Reservations {
         self.by_node.iter_mut().filter(|it| it.node == node).for_each(|it| it.request.number = 0);
     }
 
-    /// Returns the largest current reservation, excluding those in `expiring`.
-    pub(crate) fn largest_current(&self) -> u64 {
+    /// Returns the largest current reservation, excluding those in `expiring_former_sizes`.
+    pub(crate) fn largest_active_bytes(&self) -> u64 {
         self.by_node.iter().map(|it| it.bytes).max().unwrap_or(0)
     }
 
     pub(crate) fn update_bytes(&mut self) {
-        self.bytes = self.expiring.iter().map(|it| it.bytes).fold(self.largest_current(), u64::max);
+        let expiring = self.expiring_former_sizes.iter().map(|it| it.bytes);
+        self.bytes = expiring.fold(self.largest_active_bytes(), u64::max);
     }
 }
 
@@ -75,6 +76,6 @@ impl Reservation {
     }
 
     pub(crate) fn is_pending(&self) -> bool {
-        self.last_answer.is_none_or(|status| status == ReservationStatus::Pending)
+        self.last_reported_status.is_none_or(|status| status == ReservationStatus::Pending)
     }
 }

@@ -1,4 +1,5 @@
-//! The state at both ends of the link between a lane (`lane_sender`) and its group's state machine (`lane_reader`).
+//! The state for passing entries from one of a multi-leader group's Raft logs (`lane_sender`) to the group's state
+//! machine (`lane_reader`).
 
 use std::collections::VecDeque;
 
@@ -10,47 +11,48 @@ use sunstar_raft::SnapshotMeta;
 use crate::messages::lanes::LaneReport;
 use crate::messages::requests::Waiter;
 
-/// The state with which a multi-leader group's extra Raft log sends its committed entries to the state machine.
+/// Sends the committed entries of one of a multi-leader group's extra Raft logs to the group's state machine.
 #[derive(Debug)]
 pub(crate) struct LaneSender {
-    pub subscription: Subscription,
-    /// The last entry of the lane's log that a durable snapshot of the group's state machine covers.
+    pub subscription: LogEntrySubscription,
+    /// The last entry of this Raft log (lane) that is included in a durable snapshot of the multi-leader group.
     pub last_snapshot: SnapshotMeta,
-    /// The index up to which the lane's log may skip entries, because the state machine already includes them.
-    pub skippable_index: Index,
-    /// The timestamp that other lanes have reached. This lane's leader must append an entry at least that late.
-    pub target_timestamp: WallTime,
+    /// The index up to which this Raft log need not receive entries, because the state machine has their effects.
+    pub state_includes_up_to: Index,
+    /// The timestamp that the group's other Raft logs have reached. The logs are merged by timestamp, so this log's
+    /// leader must append an entry at least that late.
+    pub timestamp_to_catch_up_to: WallTime,
     pub clock: HybridClock,
     /// The read-index rounds requested from this lane that have not started yet.
     pub pending_reads: Vec<u64>,
     /// Read rounds that have ended, each with its read index or `None` if it failed, until the state machine is told.
     pub finished_reads: Vec<(u64, Option<Index>)>,
-    /// The lane's role and progress as last reported to the state machine's replica.
+    /// This Raft log's role and progress, as last reported to the core that runs its group's state machine.
     pub last_report: Option<LaneReport>,
-    /// When this lane asked its group's state machine to take a snapshot.
+    /// When this Raft log (lane) asked the state machine, which all the group's logs share, to take a snapshot.
     pub snapshot_requested_at: Option<Time>,
-    /// Whether the state machine has reported that it applies too slowly for the lane to accept more commands.
+    /// Whether the state machine is so far behind in applying entries that this Raft log must accept no more commands.
     pub is_apply_backlogged: bool,
 }
 
-/// The entries that the group's state machine has requested from this lane.
+/// Which committed entries a multi-leader group's state machine wants from one of its Raft logs (lanes).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Subscription {
+pub(crate) enum LogEntrySubscription {
     /// The state machine has requested no entries yet, or only compacted ones. The lane keeps all entries in memory.
     Unknown,
-    /// No entries are wanted, because the group's state machine is not on this node.
-    NoEntries,
-    /// The entries from `next_index` on, in response to `request`.
-    Entries { request: u64, next_index: Index },
+    /// This Raft log passes on no committed entries, because the state machine that applies them is not on this node.
+    NoEntriesWanted,
+    /// The entries from `next_index` on, in response to `request_id`.
+    CommittedEntries { request_id: u64, next_index: Index },
 }
 
 impl LaneSender {
     pub(super) fn new() -> Self {
         Self {
-            subscription: Subscription::Unknown,
+            subscription: LogEntrySubscription::Unknown,
             last_snapshot: SnapshotMeta::default(),
-            skippable_index: Index::ZERO,
-            target_timestamp: WallTime(0),
+            state_includes_up_to: Index::ZERO,
+            timestamp_to_catch_up_to: WallTime(0),
             clock: HybridClock::new(CLOCK_AHEAD_MAX),
             pending_reads: Vec::new(),
             finished_reads: Vec::new(),
@@ -60,72 +62,70 @@ impl LaneSender {
         }
     }
 
-    /// Returns the last entry that may be evicted from memory, given that the lane is committed up to `applied`.
+    /// Returns the last entry that need not stay in memory for the state machine. `applied` is this log's commit index.
     pub(super) fn evictable_upto(&self, applied: Index) -> Index {
         match self.subscription {
-            Subscription::Unknown => Index::ZERO,
-            Subscription::NoEntries => applied,
-            Subscription::Entries { next_index, .. } => next_index.previous(),
+            LogEntrySubscription::Unknown => Index::ZERO,
+            LogEntrySubscription::NoEntriesWanted => applied,
+            LogEntrySubscription::CommittedEntries { next_index, .. } => next_index.previous(),
         }
     }
 }
 
-/// The state machine's record of one of its group's extra Raft logs: its last status, and the requests sent to it.
+/// In a multi-leader group, tracks one additional Raft log for the state machine: its status and the requests to it.
 #[derive(Debug, Default)]
 pub(crate) struct LaneReader {
     pub last_report: LaneReport,
     pub entry_request: EntryRequest,
-    /// The last entry of the lane's log that a durable snapshot covers, as last reported to the lane.
+    /// The last index of this extra Raft log (lane) that a durable snapshot covers, as last reported to its replica.
     pub snapshot_index: Index,
-    /// The last timestamp at which the lane was asked to append an entry, so as not to hold up the group's other logs.
-    pub target_timestamp: WallTime,
-    /// The client requests that wait for the lane's committed entries to be applied, in log order.
+    /// The last timestamp with which this log (lane) was asked to append an entry. A group's logs are merged by
+    /// timestamp, so an idle one would hold up the others.
+    pub last_requested_timestamp: WallTime,
+    /// The client requests whose entries are committed in this Raft log but not applied yet, in log order.
     pub waiters: VecDeque<(Index, Vec<Waiter>)>,
-    /// The read-index requests in flight to the lane, each as a pair of the lane's ID for it and the local ID.
+    /// The read-index requests in flight to this Raft log (lane), each as (the ID at that log, the local ID).
     pub read_rounds: Vec<(u64, u64)>,
-    /// Whether the lane was last told that the state machine applies too slowly to accept more commands.
+    /// Whether this Raft log (lane) was told to stop accepting commands, because the state machine is too far behind.
     pub is_apply_backlogged: bool,
 }
 
 /// Which of a lane's entries the state machine has asked for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum EntryRequest {
-    /// The state machine has requested no entries from this lane since it was created or replaced.
+    /// The state machine is new or was replaced, and has not yet asked this Raft log (lane) for its entries.
     #[default]
     Unsent,
     /// No entries are requested, because this node has no state machine for the group.
-    NoEntries,
-    /// The state machine has subscribed to the lane's next committed entries, with this request ID.
-    Entries(u64),
+    NoEntriesWanted,
+    /// The state machine has asked this Raft log for its next committed entries. Holds the request's ID.
+    CommittedEntries(u64),
     /// The next entry to merge was compacted out of the lane's log, which now begins at this index.
-    Compacted(Index),
+    NextEntryCompacted(Index),
 }
 
 /// A state machine's receivers for the entries of its group's extra Raft logs, by lane ID.
-pub(crate) type Readers = VecMap<GroupId, LaneReader>;
+pub(crate) type LaneReaders = VecMap<GroupId, LaneReader>;
 
 impl LaneReader {
     /// Removes and returns the client requests that wait for the lane's entry at `index`, as it is being applied.
-    pub(crate) fn take_waiters(&mut self, index: Index) -> Vec<Waiter> {
+    pub(crate) fn take_entry_waiters(&mut self, index: Index) -> Vec<Waiter> {
         let found = self.waiters.pop_front_if(|(first, _)| *first == index);
         found.map(|(_, waiting)| waiting).unwrap_or_default()
     }
 
     /// Removes and returns the clients waiting for entries up to `index`, which this node will never apply.
     pub(crate) fn take_waiters_upto(&mut self, index: Index) -> Vec<Waiter> {
-        let mut given_up = Vec::new();
-        while let Some((_, waiting)) = self.waiters.pop_front_if(|(first, _)| *first <= index) {
-            given_up.extend(waiting);
-        }
-        given_up
+        let next = || self.waiters.pop_front_if(|(first, _)| *first <= index);
+        std::iter::from_fn(next).flat_map(|(_, waiting)| waiting).collect()
     }
 
     /// Whether no write or read waits for the lane.
-    pub(super) fn is_quiescent(&self) -> bool {
+    pub(super) fn has_no_pending_requests(&self) -> bool {
         self.waiters.is_empty() && self.read_rounds.is_empty()
     }
 }
 
-/// How far a log's timestamps may run ahead of the local clock to catch up with the group's other logs. Affects
-/// latency, not safety.
+/// How far entry timestamps may run ahead of the local clock, so that one of a multi-leader group's logs can keep up
+/// with the others. Affects latency, not safety.
 pub(super) const CLOCK_AHEAD_MAX: Micros = Micros::from_millis(500);

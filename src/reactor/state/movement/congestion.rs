@@ -24,7 +24,7 @@ const CHUNK_LOSS_TIMEOUT: Micros = Micros::from_secs(1);
 /// How long the rate limiter saves up unused send budget, since timers are coarse and event-loop turns may be long.
 const RATE_BURST_TIME_MAX: Micros = Micros::from_millis(20);
 
-/// The queueing delay that a slot move may cause, in addition to half of the fastest round trip.
+/// A slot migration may add queueing delay of up to this much plus half of the shortest round-trip time.
 const QUEUE_DELAY_MAX: Micros = Micros::from_millis(2);
 
 /// The divisor N: the congestion window grows by 1/N of the bytes that are acknowledged in time.
@@ -37,7 +37,7 @@ const SMALL_CHUNK_BYTES: usize = 4 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct CongestionWindow {
-    /// Each slot's bytes in flight and their send time, which is `None` while the chunk waits for the slot's freeze.
+    /// For each slot, the bytes in flight and when they were sent; `None` while sending waits for its writes to stop.
     chunks_in_flight: BTreeMap<Slot, (u64, Option<Time>)>,
     /// The sum of the bytes in `chunks_in_flight`.
     in_flight: u64,
@@ -46,7 +46,7 @@ pub(super) struct CongestionWindow {
     /// When the window was last halved. Chunks that were in flight then do not halve it again.
     halved_at: Time,
     /// The shortest round-trip time measured to each group that slots are being sent to.
-    min_round_trips: BTreeMap<GroupId, Micros>,
+    min_rtt_by_group: BTreeMap<GroupId, Micros>,
     /// The earliest time at which the next chunk may be sent while the congestion window is full.
     next_send_at: Time,
 }
@@ -60,13 +60,13 @@ impl CongestionWindow {
         (self.in_flight >= self.size && now < self.next_send_at).then_some(self.next_send_at)
     }
 
-    /// Resets the rate limiter, so that the next chunk need not wait for the minimum rate.
+    /// Lets the next chunk go at once, instead of at the slow pace that applies while the congestion window is full.
     pub(super) const fn reset_rate_limit(&mut self, now: Time) {
         self.next_send_at = now;
     }
 
-    /// Charges a slot's next chunk to the congestion window, once. A frozen slot's chunk cannot wait, so it is charged
-    /// before the freeze.
+    /// Counts a slot's next chunk as in flight, unless it is counted already. For the final chunk this happens before
+    /// the slot stops serving clients, because from then on the chunk must not wait for the congestion window.
     pub(super) fn reserve(&mut self, now: Time, slot: Slot, bytes: u64) {
         if self.chunks_in_flight.contains_key(&slot) {
             return;
@@ -91,7 +91,7 @@ impl CongestionWindow {
     pub(super) fn record_ack(&mut self, now: Time, slot: Slot, destination: GroupId) {
         let Some((bytes, sent_at)) = self.remove_in_flight(slot) else { return };
         let took = now.since(sent_at);
-        let fastest = self.min_round_trips.entry(destination).or_insert(took);
+        let fastest = self.min_rtt_by_group.entry(destination).or_insert(took);
         *fastest = took.min(*fastest);
         if took.0 <= fastest.0 + fastest.0 / 2 + QUEUE_DELAY_MAX.0 {
             self.size = (self.size + bytes / WINDOW_GROWTH_DIVISOR).min(WINDOW_MAX);
@@ -117,22 +117,23 @@ impl CongestionWindow {
     }
 }
 
-/// Counts recent small chunks. Round trips limit the rate of small slots, so more of them move concurrently.
+/// Counts recent small chunks, to decide how many slots migrate at once. Small slots are limited by round trips rather
+/// than bandwidth, so more of them move concurrently.
 #[derive(Debug, Default)]
-pub(super) struct SmallChunkCounter(usize);
+pub(super) struct MoveConcurrencyLimiter(usize);
 
-impl SmallChunkCounter {
-    pub(super) const fn record(&mut self, bytes: usize) {
+impl MoveConcurrencyLimiter {
+    pub(super) const fn record_chunk_size(&mut self, bytes: usize) {
         self.0 = if bytes <= SMALL_CHUNK_BYTES { self.0 + 1 } else { self.0 / 2 };
     }
 
-    /// Drops to the lowest limit on concurrent slot moves, because a chunk is overdue and more would swamp a slow core.
+    /// Resets the limit on concurrent slot moves to its minimum. Called when a chunk is late, to spare a slow core.
     pub(super) const fn reset(&mut self) {
         self.0 = 0;
     }
 
     /// Returns how many slots may migrate at once: the count of small chunks, clamped to `limits`.
-    pub(super) fn slots_max(&self, limits: RangeInclusive<usize>) -> usize {
+    pub(super) fn concurrent_slots_max(&self, limits: RangeInclusive<usize>) -> usize {
         let (large, small) = limits.into_inner();
         self.0.clamp(large, small)
     }
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_uses_what_is_free_and_keeps_queues_short() {
+    fn a_slot_migration_uses_spare_bandwidth_and_keeps_queues_short() {
         for capacity in [100, 500] {
             let (sent, longest) = simulate_link(capacity, |_| 0);
             assert!(sent > capacity * 2 / 3 && longest.0 < 5_000, "{sent} MiB, {longest:?}");

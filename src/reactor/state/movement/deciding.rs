@@ -7,39 +7,41 @@ use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
 use super::MigrationState;
-use super::effects::MoveEffects;
+use super::effects::MigrationEffects;
 use super::exporter::{ChunkRequest, SlotExporter};
-use super::fetch::RECHECK_DELAY;
+use super::fetch::IMPORT_RECHECK_DELAY;
 use super::gaining::{SlotImporter, send_handover_results};
 use super::slot_moves::SlotMove;
-use super::state::{HandoverStatus, runs_of};
-use super::view::MoveInputs;
+use super::state::{HandoverStatus, to_slot_ranges};
+use super::view::MigrationInputs;
 
 /// The backoff between a leader's attempts to move its group to a newer shard map epoch.
-const EPOCH_BACKOFF: Backoff = Backoff::from_millis(100, 800);
+const MAP_EPOCH_RETRY_BACKOFF: Backoff = Backoff::from_millis(100, 800);
 
 impl MigrationState {
     /// Takes the next steps in moving the group's slots, and returns their effects.
     pub(crate) fn step(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         map: &ShardMap,
         is_halted: bool,
         now: Time,
-    ) -> MoveEffects {
-        let (newest, mut effects) = (map.epoch, MoveEffects::default());
-        self.last_change_count = view.slots.change_count();
+    ) -> MigrationEffects {
+        let (newest, mut effects) = (map.epoch, MigrationEffects::default());
+        self.seen_slot_change_count = view.slots.change_count();
         if is_halted {
             (self.importer, self.exporter) = (SlotImporter::default(), SlotExporter::default());
-            self.halt_reporter.step(view, now, &mut effects);
+            self.inventory_reporter.send_slot_inventory_if_due(view, now, &mut effects);
             return effects;
         }
         self.importer.step(view, now, &mut effects);
-        self.exporter.step(view, now, &mut effects);
-        if view.skips_epochs() {
-            self.slot_offers.step(view, map, &self.exporter, now, &mut effects);
+        self.exporter.advance_exports(view, now, &mut effects);
+        let skips_maps = view.skips_map_epochs();
+        if skips_maps {
+            let offers = &mut self.outgoing_slot_offers;
+            offers.offer_slots_to_new_owners(view, map, &self.exporter, now, &mut effects);
         }
-        if view.slots.epoch() < newest && (view.skips_epochs() || view.slots.is_epoch_done()) {
+        if view.slots.epoch() < newest && (skips_maps || view.slots.are_slot_moves_finished()) {
             self.advance(view, map, now, &mut effects);
         }
         self.reporter.send(view, now, &mut effects);
@@ -49,55 +51,58 @@ impl MigrationState {
     /// Handles a message from the leader of another group, or of group 0, and returns its effects.
     pub(crate) fn handle_message(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         message: Message<'_>,
         is_halted: bool,
         now: Time,
-    ) -> MoveEffects {
-        let mut effects = MoveEffects::default();
+    ) -> MigrationEffects {
+        let mut effects = MigrationEffects::default();
         match message {
             Message::Census { round } => view.answer_inventory_query(round, &mut effects),
-            Message::Award(assignment) => view.accept_assignment(assignment, &mut effects),
-            // While slot moves are halted by a forced recovery, ignore migration messages: the group might contradict
-            // an earlier answer that it has lost.
+            Message::Award(assignment) => view.propose_slot_assignment(assignment, &mut effects),
+            // Ignore migration messages while a forced quorum recovery has halted slot moves. The group may have lost
+            // log entries, so it could contradict an answer that it gave before.
             _ if is_halted => {}
             Message::Transition { epoch, gained_slots, lost_slots } => {
-                let may_begin = view.slots.may_begin_epoch(epoch) && view.slots.is_epoch_done();
-                if may_begin && !view.has_pending_control_entry && !view.skips_epochs() {
+                let may_begin =
+                    view.slots.may_begin_map_epoch(epoch) && view.slots.are_slot_moves_finished();
+                if may_begin && !view.has_pending_control_entry && !view.skips_map_epochs() {
                     effects.propose(&Order::BeginEpoch { epoch, gained_slots, lost_slots });
                 }
             }
-            Message::Pull { epoch, group, slot, transfer, chunk, quota } => {
+            Message::Pull { epoch, group, slot, transfer: transfer_id, chunk, quota } => {
                 let destination = SlotMove { group, epoch };
-                let wanted = ChunkRequest { slot, transfer, chunk, quota };
+                let wanted =
+                    ChunkRequest { slot, transfer_id, chunk_number: chunk, reserved_bytes: quota };
                 self.exporter.handle_pull(view, destination, wanted, now, &mut effects);
             }
             Message::Offer { epoch, group, slots } => {
-                view.propose_source_update(group, epoch, &slots, &mut effects);
+                view.propose_new_source_group(group, epoch, &slots, &mut effects);
                 self.importer.handle_offer(group, &slots, now);
                 self.importer.step(view, now, &mut effects);
             }
-            Message::SlotQueued { slot, .. } => self.importer.handle_export_queued(slot, now),
+            Message::SlotQueued { slot, .. } => self.importer.handle_queued_at_source(slot, now),
             Message::PieceSent { epoch, bytes, .. } => {
                 self.importer.handle_chunk(view, epoch, bytes, now, &mut effects);
             }
             Message::RoomWanted { slot, transfer, bytes, .. } => {
-                self.importer.on_reserve(view, slot, transfer, bytes, now, &mut effects);
+                self.importer.on_reserve_request(view, slot, transfer, bytes, now, &mut effects);
             }
-            Message::ArrivalUnknown { slot, transfer_id, .. } => {
+            Message::SourceForgotTransfer { slot, transfer: transfer_id, .. } => {
                 self.importer.restart_import(view, slot, transfer_id, &mut effects);
             }
             Message::TakenAsked { epoch, group, slots } => {
-                let awaited = view.filter_by_handover(&slots, epoch, HandoverStatus::Fetching);
-                view.propose_source_update(group, epoch, &awaited, &mut effects);
-                self.importer.fetch_frozen(view, &awaited, now, &mut effects);
+                let awaited =
+                    view.slots_with_handover_status(&slots, epoch, HandoverStatus::Fetching);
+                view.propose_new_source_group(group, epoch, &awaited, &mut effects);
+                self.importer.fetch_frozen_slots(view, &awaited, now, &mut effects);
                 send_handover_results(view, group, epoch, &slots, &mut effects);
             }
             Message::Taken { epoch, slots } => {
                 self.exporter.handle_slots_taken(view, epoch, &slots, now, &mut effects);
             }
             Message::Refused { epoch, slots } => {
-                SlotExporter::handle_slots_refused(view, epoch, &slots, &mut effects);
+                SlotExporter::unfreeze_refused_slots(view, epoch, &slots, &mut effects);
             }
             Message::TransitionWanted { .. }
             | Message::DiskFull { .. }
@@ -113,37 +118,39 @@ impl MigrationState {
     /// Tries to advance the group to a later shard map epoch, retrying with backoff.
     fn advance(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         map: &ShardMap,
         now: Time,
-        effects: &mut MoveEffects,
+        effects: &mut MigrationEffects,
     ) {
         let current = view.slots.epoch();
-        let tried = self.next_epoch_retry.filter(|&(epoch, ..)| epoch == current);
+        let skips_maps = view.skips_map_epochs();
+        let tried = self.map_adoption_retry.filter(|&(epoch, ..)| epoch == current);
         let retry_at = tried.map(|(_, at, _)| at);
         if let Some(retry_at) = retry_at.filter(|&retry_at| now < retry_at) {
             return effects.schedule_step(retry_at);
         }
-        effects.schedule_step(now + RECHECK_DELAY);
-        // Adopting a map need not wait for entries in flight, because slot chunks may be in flight continuously.
-        if view.has_pending_control_entry && (retry_at.is_some() || !view.skips_epochs()) {
+        effects.schedule_step(now + IMPORT_RECHECK_DELAY);
+        // Wait for pending migration entries, except at the first attempt to jump to the newest map. Slot chunks may be
+        // in flight all the time, so that wait might never end.
+        if view.has_pending_control_entry && (retry_at.is_some() || !skips_maps) {
             return;
         }
         let count = tried.map_or(0, |(.., count)| count);
-        self.next_epoch_retry =
-            Some((current, now + EPOCH_BACKOFF.after(count), count.saturating_add(1)));
-        if !view.skips_epochs() {
-            view.begin_next_epoch(map, retry_at.is_some(), effects);
-        } else if let Some(order) = view.adopt_map_command(map) {
+        self.map_adoption_retry =
+            Some((current, now + MAP_EPOCH_RETRY_BACKOFF.after(count), count.saturating_add(1)));
+        if !skips_maps {
+            view.begin_next_map_epoch(map, retry_at.is_some(), effects);
+        } else if let Some(order) = view.command_to_adopt_shard_map(map) {
             effects.propose(&order);
         }
     }
 }
 
-impl MoveInputs<'_> {
-    /// Proposes to adopt the initial shard map if it is known here. Otherwise asks the shard master which slots the
-    /// group gains and loses in the next map.
-    fn begin_next_epoch(self, map: &ShardMap, is_retry: bool, effects: &mut MoveEffects) {
+impl MigrationInputs<'_> {
+    /// Starts moving the group to the next shard map, by asking the shard master which slots it gains and loses. The
+    /// initial map, if this node has it, is proposed directly instead.
+    fn begin_next_map_epoch(self, map: &ShardMap, is_retry: bool, effects: &mut MigrationEffects) {
         let Some(info) = map.group(self.group) else { return };
         let (group, has_begun) = (self.group, self.slots.has_adopted_map());
         let epoch = if has_begun { self.slots.epoch() + 1 } else { info.born };
@@ -158,5 +165,5 @@ impl MoveInputs<'_> {
 
 /// The slots that the map of the first epoch gives a group. They have no former owner.
 pub(crate) fn initial_slots(map: &ShardMap, group: GroupId) -> Vec<SlotRun> {
-    runs_of(map.owned_slots(group).iter().map(|slot| (slot, META)))
+    to_slot_ranges(map.owned_slots(group).iter().map(|slot| (slot, META)))
 }

@@ -6,10 +6,10 @@ use sunstar_wire::movement::{Message, Order};
 
 /// The effects of one decision of a group's leader about its slots.
 #[derive(Debug, Default)]
-pub(crate) struct MoveEffects {
+pub(crate) struct MigrationEffects {
     /// Messages for other groups' leaders.
-    pub messages: Vec<LeaderMessage>,
-    /// The encoded control commands for the group's own log, each with whether it may be logged on a full disk.
+    pub messages: Vec<MessageToGroupLeader>,
+    /// The encoded slot migration commands to propose, each with whether it may be logged even if the disk is full.
     pub control_frames: Vec<(AlignedBuf, bool)>,
     /// Groups whose leader does not answer, so that other nodes are to be asked who leads them.
     pub leader_queries: Vec<GroupId>,
@@ -18,16 +18,16 @@ pub(crate) struct MoveEffects {
 }
 
 #[derive(Debug)]
-pub(crate) struct LeaderMessage {
+pub(crate) struct MessageToGroupLeader {
     /// The group whose leader gets the message.
     pub to: GroupId,
     /// The encoded message.
     pub frame: AlignedBuf,
-    /// Whether the message repeats an unanswered one. It then goes by all known paths.
+    /// Whether this resends an unanswered message. A retry takes every known route to the leader, direct or relayed.
     pub is_retry: bool,
 }
 
-impl MoveEffects {
+impl MigrationEffects {
     pub(super) fn send(&mut self, group: GroupId, message: &Message<'_>) {
         self.send_or_resend(group, message, false);
     }
@@ -36,15 +36,16 @@ impl MoveEffects {
     pub(super) fn send_or_resend(&mut self, to: GroupId, message: &Message<'_>, is_retry: bool) {
         let mut frame = Vec::new();
         message.encode(&mut frame);
-        self.messages.push(LeaderMessage { to, frame: AlignedBuf::copy_of(&frame), is_retry });
+        let frame = AlignedBuf::copy_of(&frame);
+        self.messages.push(MessageToGroupLeader { to, frame, is_retry });
     }
 
     pub(super) fn propose(&mut self, order: &Order<'_>) {
-        self.queue_control(order, false);
+        self.queue_control_command(order, false);
     }
 
     /// Queues a control command for the group's log. If `uses_reserve`, it is logged even on a full disk.
-    pub(super) fn queue_control(&mut self, order: &Order<'_>, uses_reserve: bool) {
+    pub(super) fn queue_control_command(&mut self, order: &Order<'_>, uses_reserve: bool) {
         self.control_frames.push((AlignedBuf::copy_of(&order.to_frame()), uses_reserve));
     }
 
@@ -59,7 +60,7 @@ impl MoveEffects {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn total_frame_bytes(&self) -> usize {
         let messages = self.messages.iter().map(|message| message.frame.len());
         messages.chain(self.control_frames.iter().map(|(frame, _)| frame.len())).sum()
     }

@@ -15,47 +15,47 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sunstar_base::{GroupId, Micros, Slot, Time};
 
-/// How long export capacity stays reserved for a queued slot after it is granted.
+/// How long a slot keeps its place among the concurrent exports after its destination is allowed to fetch it.
 const RESERVATION_TTL: Micros = Micros::from_secs(1);
 
-/// How long a destination's permission to fetch a queued slot lasts. It must outlast a round trip on a slow path.
+/// How long a slot's new owner has to start fetching it once its turn comes. Must exceed a slow round trip.
 const GRANT_TTL: Micros = Micros::from_secs(5);
 
-/// A queued destination group may start fetching once this many of its slots, or all, can be exported together.
+/// How many slots a waiting destination group must be able to fetch at once to get its turn, unless it needs fewer.
 const GRANT_SLOTS_MIN: usize = 32;
 
 /// The slots that wait to be exported, and those that have been granted an export.
 #[derive(Debug, Default)]
 pub(super) struct ExportQueue {
     /// The keys of `waiting`, in the order of their first requests.
-    order: VecDeque<GroupId>,
+    groups_in_request_order: VecDeque<GroupId>,
     waiting: BTreeMap<GroupId, BTreeSet<Slot>>,
-    /// The slots that their destination may now fetch but has not requested yet, each with the time of its grant.
+    /// The slots whose turn to migrate has come, and since when, that their new owner has not started to fetch.
     granted_at: BTreeMap<Slot, Time>,
 }
 
 impl ExportQueue {
-    /// Returns whether a requested slot may be exported now, given capacity for `free` exports. Otherwise queues it.
+    /// Returns whether `slot` may be sent to `taker` now, or else queues it. `free`: how many more exports may start.
     pub(super) fn admit(&mut self, taker: GroupId, slot: Slot, free: usize, now: Time) -> bool {
         if self.granted_at.remove(&slot).is_some()
-            || self.order.is_empty() && free > self.reserved_count(now)
+            || self.groups_in_request_order.is_empty() && free > self.active_reservation_count(now)
         {
             return true;
         }
         let slots = self.waiting.entry(taker).or_default();
         if slots.is_empty() {
-            self.order.push_back(taker);
+            self.groups_in_request_order.push_back(taker);
         }
         slots.insert(slot);
         false
     }
 
-    /// Lets the first queued destination group fetch its slots, if `free` concurrent exports are enough. Returns that
-    /// group and its slots, ascending.
+    /// Lets the first destination group in the queue fetch its slots, if enough exports can start. `free` is how many
+    /// more may run at once. Returns that group and the granted slots, ascending.
     pub(super) fn grant(&mut self, free: usize, now: Time) -> Option<(GroupId, Vec<Slot>)> {
         self.granted_at.retain(|_, at| now < *at + GRANT_TTL);
-        let (&destination, free) =
-            (self.order.front()?, free.saturating_sub(self.reserved_count(now)));
+        let destination = *self.groups_in_request_order.front()?;
+        let free = free.saturating_sub(self.active_reservation_count(now));
         let waiting = self.waiting.get_mut(&destination).expect("a queued owner has slots");
         if free < waiting.len().min(GRANT_SLOTS_MIN) {
             return None;
@@ -63,14 +63,14 @@ impl ExportQueue {
         let slots: Vec<Slot> = std::iter::from_fn(|| waiting.pop_first()).take(free).collect();
         if waiting.is_empty() {
             self.waiting.remove(&destination);
-            self.order.pop_front();
+            self.groups_in_request_order.pop_front();
         }
         self.granted_at.extend(slots.iter().map(|&slot| (slot, now)));
         Some((destination, slots))
     }
 
     pub(super) fn has_waiting(&self) -> bool {
-        !self.order.is_empty()
+        !self.groups_in_request_order.is_empty()
     }
 
     /// Whether `slot` waits for its turn to be exported to `destination`, or was recently given its turn.
@@ -79,7 +79,7 @@ impl ExportQueue {
             || self.granted_at.get(&slot).is_some_and(|&at| now < at + RESERVATION_TTL)
     }
 
-    fn reserved_count(&self, now: Time) -> usize {
+    fn active_reservation_count(&self, now: Time) -> usize {
         self.granted_at.values().filter(|&&at| now < at + RESERVATION_TTL).count()
     }
 }

@@ -1,24 +1,24 @@
-//! The fetch of one slot: the requested chunk, whether it has arrived, and the capacity reserved for the slot.
+//! Tracks the import of one slot from another group: the chunk requested, its arrival, and the space reserved.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{GroupId, Index, Micros, Time};
 use sunstar_kv::ImportProgress;
 
-use super::effects::MoveEffects;
+use super::effects::MigrationEffects;
 use super::import_budget::{INITIAL_RESERVATION_MAX, ImportBudget};
 use super::source::SourceGroup;
-use super::view::MoveInputs;
+use super::view::MigrationInputs;
 use crate::planted::{PlantedBug, is_planted};
 
 /// How long a leader waits for a control entry to be applied, or for capacity, before it checks again.
-pub(super) const RECHECK_DELAY: Micros = Micros::from_millis(100);
+pub(super) const IMPORT_RECHECK_DELAY: Micros = Micros::from_millis(100);
 
-/// The backoff between requests for a slot that the source has queued. These retries only matter if the source has lost
-/// its queue and its offers are lost too.
-const QUEUED_SLOT_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
+/// The backoff for asking again for a slot that the source group has queued for sending. Asking again matters only if
+/// the source forgets its queue, and its own messages offering the slot are lost too.
+const QUEUED_SLOT_RETRY_BACKOFF: Backoff = Backoff::from_millis(4_000, 16_000);
 
 /// The number of unanswered retries after which the source and destination groups' leaders are looked up again.
-const PROBES_BEFORE_LOOKUP: u32 = 3;
+const RETRIES_BEFORE_LEADER_LOOKUP: u32 = 3;
 
 /// How long a chunk may be overdue before its fetch is dropped in favour of other slots.
 const OVERDUE_FETCH_TIMEOUT: Micros = Micros::from_secs(1);
@@ -27,14 +27,14 @@ const OVERDUE_FETCH_TIMEOUT: Micros = Micros::from_secs(1);
 const REJECTED_CHUNKS_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
-pub(super) struct SlotFetch {
+pub(super) struct IncomingSlotFetch {
     /// The group that has the slot.
     pub source_group: GroupId,
     /// Whether the source group has frozen the slot, so that no group serves it.
     pub is_frozen: bool,
     /// The shard map epoch of the slot's migration, as carried by the last chunk.
     pub epoch: Option<u64>,
-    /// The requested chunk, as the log index that identifies the import and the chunk's number. `None` before a request.
+    /// The chunk last requested, if any, as (import ID, chunk number). An import's ID is a log index.
     requested_chunk: Option<(Index, u64)>,
     /// When the chunk was last requested.
     pub asked_at: Time,
@@ -52,8 +52,8 @@ pub(super) struct SlotFetch {
     expected_bytes: u64,
     reserved_bytes: u64,
     /// The bytes by which the last reservation for the slot fell short.
-    shortfall: u64,
-    /// The reserved bytes used by the received chunk, until it is applied.
+    reservation_shortfall_bytes: u64,
+    /// How much of the space reserved for the slot is taken by a chunk that has arrived but is not applied yet.
     unapplied_bytes: u64,
 }
 
@@ -62,9 +62,9 @@ pub(super) enum FetchStep {
     Wait,
     RequestChunk {
         /// Whether to send the request both directly and through relay nodes, because the source group is unresponsive.
-        by_all_paths: bool,
+        also_via_relay_nodes: bool,
         /// The bytes reserved for the slot.
-        capacity: u64,
+        reserved_bytes: u64,
     },
     /// Restart the import, because the state machine keeps rejecting the chunks.
     Restart,
@@ -72,18 +72,18 @@ pub(super) enum FetchStep {
     ServeSlot,
 }
 
-impl SlotFetch {
+impl IncomingSlotFetch {
     pub(super) fn new(source_group: GroupId) -> Self {
         Self { source_group, ..Self::default() }
     }
 
     /// Returns the bytes reserved for the slot, including those of the chunk being applied.
-    pub(super) const fn total_reserved(&self) -> u64 {
+    pub(super) const fn total_reserved_bytes(&self) -> u64 {
         self.reserved_bytes + self.unapplied_bytes
     }
 
-    pub(super) const fn shortfall(&self) -> u64 {
-        self.shortfall
+    pub(super) const fn reservation_shortfall_bytes(&self) -> u64 {
+        self.reservation_shortfall_bytes
     }
 
     /// Whether the slot's chunk has not come in time.
@@ -103,7 +103,7 @@ impl SlotFetch {
         }
     }
 
-    /// Resets the backoff, because the source group has signalled that it awaits a request for the slot.
+    /// Resets the retry backoff, because the group that has the slot has said that it is ready to be asked for it.
     pub(super) fn reset_backoff(&mut self) {
         if std::mem::take(&mut self.is_queued_at_source) {
             self.requested_chunk = None;
@@ -113,12 +113,12 @@ impl SlotFetch {
 
     /// Reserves from `budget` the capacity that the rest of the slot needs. Returns whether all of it is reserved.
     fn try_reserve(&mut self, budget: &mut ImportBudget) -> bool {
-        let wanted = self.expected_bytes.max(budget.initial_reservation());
+        let wanted = self.expected_bytes.max(budget.initial_bytes_per_slot());
         if self.reserved_bytes < wanted && budget.reserve(wanted - self.reserved_bytes) {
             self.reserved_bytes = wanted;
         }
-        self.shortfall = wanted.saturating_sub(self.reserved_bytes);
-        self.shortfall == 0
+        self.reservation_shortfall_bytes = wanted.saturating_sub(self.reserved_bytes);
+        self.reservation_shortfall_bytes == 0
     }
 
     /// Tries to reserve the `bytes` that the source needs before it sends more. Returns whether they are newly
@@ -151,16 +151,16 @@ impl SlotFetch {
     /// Decides the next step in fetching a slot whose import progress is `arrival`.
     pub(super) fn step(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         arrival: ImportProgress,
         budget: &mut ImportBudget,
         source: &mut SourceGroup,
         now: Time,
-        effects: &mut MoveEffects,
+        effects: &mut MigrationEffects,
     ) -> FetchStep {
         let was_denied = self.reserved_bytes < self.expected_bytes && !self.is_chunk_received;
         if self.try_reserve(budget) && was_denied {
-            // Request the chunk again at once: the source group sends nothing until it learns that capacity is reserved.
+            // Memory for the slot is now reserved. Ask again at once, as the source sends nothing until it learns that.
             self.requested_chunk = None;
         }
         let has_room = self.reserved_bytes > 0;
@@ -168,7 +168,7 @@ impl SlotFetch {
         if !is_urgent && (!has_room || view.resources.disk_full) {
             // There is no memory or disk space for the slot, so check again later. Any arriving chunk also triggers a
             // retry.
-            effects.schedule_step(now + RECHECK_DELAY);
+            effects.schedule_step(now + IMPORT_RECHECK_DELAY);
             return FetchStep::Wait;
         }
         let chunk_id = (arrival.id, arrival.next);
@@ -181,7 +181,7 @@ impl SlotFetch {
             effects.schedule_step(due);
             return FetchStep::Wait;
         } else if self.is_chunk_received && view.has_pending_control_entry {
-            effects.schedule_step(now + RECHECK_DELAY);
+            effects.schedule_step(now + IMPORT_RECHECK_DELAY);
             return FetchStep::Wait;
         } else if self.is_chunk_received {
             self.rejections += 1;
@@ -198,21 +198,22 @@ impl SlotFetch {
         (self.asked_at, self.is_chunk_received, self.is_queued_at_source) = (now, false, false);
         self.tries = self.tries.saturating_add(1);
         effects.schedule_step(now + self.timeout(source));
-        if probe > 0 && probe.is_multiple_of(PROBES_BEFORE_LOOKUP) {
+        if probe > 0 && probe.is_multiple_of(RETRIES_BEFORE_LEADER_LOOKUP) {
             effects.query_leader(self.source_group);
-            // Also look up our own group, which announces its leader to all nodes: responses may go to the previous leader.
+            // Responses may be going to our group's previous leader. Looking up our own group announces the current one.
             effects.query_leader(view.group);
         }
         if self.rejections >= REJECTED_CHUNKS_MAX {
             FetchStep::Restart
-        } else if arrival.round_done && arrival.is_final {
+        } else if arrival.is_round_done && arrival.is_final {
             self.is_chunk_received = true;
             FetchStep::ServeSlot
         } else {
-            // The source group is usually just busy, so the first retry for a slot that is still served adds no relay
-            // paths.
-            let by_all_paths = probe > u32::from(!self.is_frozen);
-            FetchStep::RequestChunk { by_all_paths, capacity: self.reserved_bytes.max(1) }
+            // Retries are also relayed through other nodes, in case a link is broken. The first is not if the source
+            // group still serves the slot, because that group is usually just busy.
+            let also_via_relay_nodes = probe > u32::from(!self.is_frozen);
+            let reserved_bytes = self.reserved_bytes.max(1);
+            FetchStep::RequestChunk { also_via_relay_nodes, reserved_bytes }
         }
     }
 
@@ -220,7 +221,7 @@ impl SlotFetch {
     fn timeout(&self, source: &SourceGroup) -> Micros {
         let repeats = self.tries.saturating_sub(1);
         if self.is_queued_at_source {
-            QUEUED_SLOT_BACKOFF.after(repeats)
+            QUEUED_SLOT_RETRY_BACKOFF.after(repeats)
         } else {
             source.timeout(repeats)
         }

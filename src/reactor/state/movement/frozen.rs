@@ -1,6 +1,6 @@
-//! Queries destination groups about slots that stay frozen (unserved, awaiting handover) at this source group.
+//! Asks destination groups about migrating slots that this group stopped serving (froze) but has not yet handed over.
 //!
-//! A fetch in progress does not prove that the move will finish, since its chunks may be rejected.
+//! It asks even while the destination fetches a slot, because the chunks may be rejected and the move never finish.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::collections::VecMap;
@@ -8,24 +8,25 @@ use sunstar_base::{GroupId, Index, Slot, Time};
 use sunstar_kv::SlotState;
 use sunstar_wire::movement::Message;
 
-use super::effects::MoveEffects;
+use super::effects::MigrationEffects;
 use super::slot_moves::SlotMove;
-use super::state::runs_of;
-use super::view::MoveInputs;
+use super::state::to_slot_ranges;
+use super::view::MigrationInputs;
 
 /// The backoff between queries to a frozen slot's new owner. It stays short, because no group serves the slot.
 const QUERY_BACKOFF: Backoff = Backoff::from_millis(200, 400);
 
 /// The number of unanswered queries after which other nodes are asked for the destination group's leader.
-const QUERIES_BEFORE_LOOKUP: u32 = 3;
+const TRIES_BEFORE_LEADER_LOOKUP: u32 = 3;
 
-/// The queries that ask destination groups whether they took over frozen slots, by group and the move's map epoch.
+/// Pending queries that ask whether a migration's destination now serves its slots, by destination and map epoch.
 #[derive(Debug, Default)]
-pub(super) struct FrozenSlots(VecMap<(GroupId, u64), StatusQuery>);
+pub(super) struct FrozenSlots(VecMap<(GroupId, u64), HandoverQuery>);
 
 #[derive(Clone, Copy, Debug)]
-struct StatusQuery {
-    /// The index of the entry that froze the oldest slot. While it keeps changing, the move progresses and needs no query.
+struct HandoverQuery {
+    /// The log index at which the longest-frozen slot was frozen. As long as this keeps changing, slots are being
+    /// handed over, so the destination group need not be asked about them.
     oldest_freeze: Index,
     attempts: u32,
     due_at: Time,
@@ -33,27 +34,33 @@ struct StatusQuery {
 
 impl FrozenSlots {
     /// Sends the due queries that ask destination groups whether they have taken over the frozen slots.
-    pub(super) fn step(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn send_due_handover_queries(
+        &mut self,
+        view: MigrationInputs<'_>,
+        now: Time,
+        effects: &mut MigrationEffects,
+    ) {
         let mut frozen: VecMap<(GroupId, u64), Vec<(Slot, Index)>> = VecMap::new();
         for (slot, state) in view.machine.migrating_slots() {
-            let SlotState::Frozen { log_index } = state else { continue };
+            let SlotState::Frozen { frozen_at_index } = state else { continue };
             let SlotMove { group, epoch } =
                 view.slots.outgoing_move_of(slot).expect("it is frozen for somebody");
-            frozen.entry((group, epoch)).or_default().push((slot, log_index));
+            frozen.entry((group, epoch)).or_default().push((slot, frozen_at_index));
         }
         let before = std::mem::take(&mut self.0);
         for (key @ (to, epoch), slots) in frozen {
             let oldest_freeze = slots.iter().map(|it| it.1).min().expect("an entry has a slot");
-            let new = StatusQuery { oldest_freeze, attempts: 0, due_at: now + QUERY_BACKOFF.first };
+            let new =
+                HandoverQuery { oldest_freeze, attempts: 0, due_at: now + QUERY_BACKOFF.first };
             let mut query =
                 *before.get(&key).filter(|it| it.oldest_freeze == oldest_freeze).unwrap_or(&new);
             if query.due_at <= now {
-                let slots = runs_of(slots.into_iter().map(|(slot, _)| (slot, to)));
+                let slots = to_slot_ranges(slots.into_iter().map(|(slot, _)| (slot, to)));
                 let message = Message::TakenAsked { epoch, group: view.group, slots };
                 effects.send_or_resend(to, &message, query.attempts > 0);
                 query.due_at = now + QUERY_BACKOFF.after(query.attempts);
                 query.attempts = query.attempts.saturating_add(1);
-                if query.attempts.is_multiple_of(QUERIES_BEFORE_LOOKUP) {
+                if query.attempts.is_multiple_of(TRIES_BEFORE_LEADER_LOOKUP) {
                     effects.query_leader(to);
                 }
             }

@@ -17,17 +17,18 @@ use std::ops::RangeInclusive;
 
 use sunstar_base::collections::{VecMap, VecSet};
 use sunstar_base::{GroupId, Index, Slot, Time};
-use sunstar_kv::{ImportProgress, RoutingHeader, SlotState};
+use sunstar_kv::{ChunkRoutingHeader, ImportProgress, SlotState};
 use sunstar_wire::map::SlotRun;
 use sunstar_wire::movement::{Message, Order};
 
-use super::congestion::SmallChunkCounter;
-use super::effects::MoveEffects;
-use super::fetch::{FetchStep, RECHECK_DELAY, SlotFetch};
+use super::congestion::MoveConcurrencyLimiter;
+use super::effects::MigrationEffects;
+use super::fetch::{FetchStep, IMPORT_RECHECK_DELAY, IncomingSlotFetch};
 use super::import_budget::ImportBudget;
 use super::source::SourceGroup;
-use super::state::{HandoverStatus, NO_GROUP, runs_of, slots_of};
-use super::view::MoveInputs;
+use super::state::HandoverStatus::{self, RefusedByDestination, TakenByDestination};
+use super::state::{NO_GROUP, slots_of, to_slot_ranges};
+use super::view::MigrationInputs;
 use crate::planted::{PlantedBug, is_planted};
 
 /// The maximum number of slots fetched concurrently: for large slots, and for small slots.
@@ -36,27 +37,27 @@ const FETCHES_MAX: RangeInclusive<usize> = 32..=128;
 #[derive(Debug, Default)]
 pub(crate) struct SlotImporter {
     /// The slots being fetched: at most `FETCHES_MAX`, plus any that are frozen at their source.
-    fetches: VecMap<Slot, SlotFetch>,
+    fetches: VecMap<Slot, IncomingSlotFetch>,
     /// The groups from which slots were fetched.
-    sources: VecMap<GroupId, SourceGroup>,
-    small_chunk_counter: SmallChunkCounter,
+    source_groups: VecMap<GroupId, SourceGroup>,
+    concurrency_limiter: MoveConcurrencyLimiter,
     /// The last slot whose fetch was started, for round-robin scheduling.
     last_started_slot: Slot,
     /// The source groups that did not answer for some slot, because they are down or do not have it.
-    silent_sources: VecSet<GroupId>,
-    /// The slots that groups in `silent_sources` have since announced as available. Those groups' other slots are not
-    /// fetched, so that they do not block other imports.
-    offered_slots: BTreeSet<Slot>,
+    unresponsive_source_groups: VecSet<GroupId>,
+    /// The slots that an unresponsive source group (see `unresponsive_source_groups`) has since announced as ready. Only these are
+    /// fetched from such a group, because unanswered fetches would hold up imports from other groups.
+    slots_offered_by_sources: BTreeSet<Slot>,
 }
 
-impl MoveInputs<'_> {
-    /// Whether the group goes straight to the newest map, as it does from version 2 of the cluster on.
-    pub(super) fn skips_epochs(self) -> bool {
+impl MigrationInputs<'_> {
+    /// Whether the group adopts the newest shard map directly, skipping those in between (from cluster version 2 on).
+    pub(super) fn skips_map_epochs(self) -> bool {
         self.machine.rules().skips_epochs() && !is_planted(PlantedBug::EpochsOneByOne)
     }
 
-    /// Returns the `slots`, frozen by their source group in map epoch `number`, whose handover status is `verdict`.
-    pub(super) fn filter_by_handover(
+    /// Filters `slots`, which their old group froze to hand over in epoch `number`, to those with status `verdict`.
+    pub(super) fn slots_with_handover_status(
         self,
         slots: &[SlotRun],
         number: u64,
@@ -64,13 +65,18 @@ impl MoveInputs<'_> {
     ) -> Vec<SlotRun> {
         let matches =
             |slot: &Slot| self.slots.handover_status(*slot, number, self.machine) == verdict;
-        runs_of(slots_of(slots).filter(matches).map(|slot| (slot, self.group)))
+        to_slot_ranges(slots_of(slots).filter(matches).map(|slot| (slot, self.group)))
     }
 }
 
 impl SlotImporter {
     /// Asks for missing chunks, and tells the source groups which slots have arrived.
-    pub(super) fn step(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
+    pub(super) fn step(
+        &mut self,
+        view: MigrationInputs<'_>,
+        now: Time,
+        effects: &mut MigrationEffects,
+    ) {
         self.report_finished(view, effects);
         self.start_fetches(view);
         let has_waiting = view.slots.arriving_slots().len() > self.fetches.len();
@@ -78,36 +84,37 @@ impl SlotImporter {
         let mut yielding = Vec::new();
         for (&slot, fetch) in &mut self.fetches {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
-            let source = self.sources.entry(fetch.source_group).or_default();
-            advance_fetch(fetch, source, view, (slot, arrival), &mut budget, now, effects);
+            let source = self.source_groups.entry(fetch.source_group).or_default();
+            advance_slot_fetch(fetch, source, view, (slot, arrival), &mut budget, now, effects);
             if fetch.is_overdue() {
-                self.small_chunk_counter.reset();
+                self.concurrency_limiter.reset();
             }
             if has_waiting && fetch.has_timed_out(now) {
                 yielding.push(slot);
-                self.silent_sources.extend(view.skips_epochs().then_some(fetch.source_group));
+                self.unresponsive_source_groups
+                    .extend(view.skips_map_epochs().then_some(fetch.source_group));
             }
         }
         for slot in yielding {
-            effects.schedule_step(now + RECHECK_DELAY);
+            effects.schedule_step(now + IMPORT_RECHECK_DELAY);
             self.fetches.remove(&slot);
         }
     }
 
     /// Handles group `holder`'s notice that it has `slots` and is ready for this group to fetch them.
     pub(super) fn handle_offer(&mut self, holder: GroupId, slots: &[SlotRun], now: Time) {
-        self.sources.entry(holder).or_default().record_message(now);
+        self.source_groups.entry(holder).or_default().record_message_received(now);
         for slot in slots_of(slots) {
-            self.fetches.get_mut(&slot).into_iter().for_each(SlotFetch::reset_backoff);
+            self.fetches.get_mut(&slot).into_iter().for_each(IncomingSlotFetch::reset_backoff);
         }
-        if self.silent_sources.contains(&holder) {
-            self.offered_slots.extend(slots_of(slots));
+        if self.unresponsive_source_groups.contains(&holder) {
+            self.slots_offered_by_sources.extend(slots_of(slots));
         }
     }
 
-    pub(super) fn handle_export_queued(&mut self, slot: Slot, now: Time) {
+    pub(super) fn handle_queued_at_source(&mut self, slot: Slot, now: Time) {
         if let Some(fetch) = self.fetches.get_mut(&slot) {
-            self.sources.entry(fetch.source_group).or_default().record_message(now);
+            self.source_groups.entry(fetch.source_group).or_default().record_message_received(now);
             fetch.mark_queued();
         }
     }
@@ -115,95 +122,96 @@ impl SlotImporter {
     /// Handles a slot chunk sent for the move of `epoch`, and proposes it if it is the requested one.
     pub(super) fn handle_chunk(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         epoch: u64,
         bytes: &[u8],
         now: Time,
-        effects: &mut MoveEffects,
+        effects: &mut MigrationEffects,
     ) {
-        let Ok(header) = RoutingHeader::parse(bytes) else {
+        let Ok(header) = ChunkRoutingHeader::parse(bytes) else {
             return tracing::warn!(group = %view.group, "what came is no piece of a slot");
         };
-        let RoutingHeader { slot, import_id, sequence, completes_slot, is_final } = header;
+        let ChunkRoutingHeader { slot, import_id, sequence, makes_slot_servable, is_final } =
+            header;
         let Some(fetch) = self.fetches.get_mut(&slot) else { return };
         if !view.slots.accepts_chunks(slot, epoch)
             || !fetch.accept_chunk((import_id, sequence), bytes.len() as u64)
         {
             return;
         }
-        let source = self.sources.entry(fetch.source_group).or_default();
-        source.record_message(now);
+        let source = self.source_groups.entry(fetch.source_group).or_default();
+        source.record_message_received(now);
         source.record_latency(now.since(fetch.asked_at));
         if !fetch.is_overdue() {
-            self.small_chunk_counter.record(bytes.len());
+            self.concurrency_limiter.record_chunk_size(bytes.len());
         }
         fetch.is_frozen |= is_final;
         fetch.epoch = Some(epoch);
-        effects.queue_control(&Order::Piece { epoch, bytes }, is_final);
-        if completes_slot {
-            effects.queue_control(&Order::Serve { epoch, slot, transfer: import_id }, true);
+        effects.queue_control_command(&Order::Piece { epoch, bytes }, is_final);
+        if makes_slot_servable {
+            effects.queue_control_command(&Order::Serve { epoch, slot, transfer: import_id }, true);
         }
     }
 
     /// Handles the source group's request to reserve `bytes` for a slot. The source sends nothing until they are reserved.
-    pub(super) fn on_reserve(
+    pub(super) fn on_reserve_request(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         slot: Slot,
         arrival: Index,
         bytes: u64,
         now: Time,
-        effects: &mut MoveEffects,
+        effects: &mut MigrationEffects,
     ) {
         let SlotState::Arriving(current) = view.machine.slot_state(slot) else { return };
         let Some(fetch) = self.fetches.get_mut(&slot) else { return };
         let mut budget = view.resources.import_budget;
-        let source = self.sources.entry(fetch.source_group).or_default();
-        source.record_message(now);
+        let source = self.source_groups.entry(fetch.source_group).or_default();
+        source.record_message_received(now);
         if current.id == arrival && fetch.try_reserve_bytes(bytes, &mut budget) {
-            advance_fetch(fetch, source, view, (slot, current), &mut budget, now, effects);
+            advance_slot_fetch(fetch, source, view, (slot, current), &mut budget, now, effects);
         }
     }
 
     /// Restarts a slot's import, because the source group's leader has no record of its earlier chunks.
     pub(super) fn restart_import(
         &self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         slot: Slot,
-        transfer_id: Index,
-        effects: &mut MoveEffects,
+        transfer: Index,
+        effects: &mut MigrationEffects,
     ) {
         let SlotState::Arriving(current) = view.machine.slot_state(slot) else { return };
         let Some(fetch) = self.fetches.get(&slot) else { return };
-        if current.id == transfer_id && current.next > 0 && !view.has_pending_control_entry {
-            let restart = Order::RestartArrival { epoch: view.slots.epoch(), slot, transfer_id };
-            effects.queue_control(&restart, fetch.is_frozen);
+        if current.id == transfer && current.next > 0 && !view.has_pending_control_entry {
+            let restart = Order::RestartArrival { epoch: view.slots.epoch(), slot, transfer };
+            effects.queue_control_command(&restart, fetch.is_frozen);
         }
     }
 
-    /// Fetches at once those of `slots` that have not arrived, whatever else is being fetched. The source group has
-    /// frozen them, so no group serves them.
-    pub(super) fn fetch_frozen(
+    /// Fetches those of `slots` that are still incoming at once, regardless of other fetches. They are urgent because
+    /// their source group has stopped serving them, so they are unavailable until they arrive.
+    pub(super) fn fetch_frozen_slots(
         &mut self,
-        view: MoveInputs<'_>,
+        view: MigrationInputs<'_>,
         slots: &[SlotRun],
         now: Time,
-        effects: &mut MoveEffects,
+        effects: &mut MigrationEffects,
     ) {
         for slot in slots_of(slots) {
             let SlotState::Arriving(arrival) = view.machine.slot_state(slot) else { continue };
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            let fetch = self.fetches.entry(slot).or_insert_with(|| SlotFetch::new(from));
+            let fetch = self.fetches.entry(slot).or_insert_with(|| IncomingSlotFetch::new(from));
             fetch.is_frozen = true;
             fetch.reset_backoff();
-            let source = self.sources.entry(fetch.source_group).or_default();
-            source.record_message(now);
+            let source = self.source_groups.entry(fetch.source_group).or_default();
+            source.record_message_received(now);
             let no_budget = &mut ImportBudget::default();
-            advance_fetch(fetch, source, view, (slot, arrival), no_budget, now, effects);
+            advance_slot_fetch(fetch, source, view, (slot, arrival), no_budget, now, effects);
         }
     }
 
-    fn report_finished(&mut self, view: MoveInputs<'_>, effects: &mut MoveEffects) {
+    fn report_finished(&mut self, view: MigrationInputs<'_>, effects: &mut MigrationEffects) {
         let mut ended: VecMap<(GroupId, u64), Vec<(Slot, GroupId)>> = VecMap::new();
         self.fetches.retain(|&slot, fetch| {
             let arrives = view.slots.arriving_slots().contains(&slot);
@@ -213,31 +221,32 @@ impl SlotImporter {
             arrives && view.slots.source_of(slot) == Some(fetch.source_group)
         });
         for ((source, epoch), slots) in ended {
-            send_handover_results(view, source, epoch, &runs_of(slots), effects);
+            send_handover_results(view, source, epoch, &to_slot_ranges(slots), effects);
         }
     }
 
     /// The source group of each slot that is being fetched.
-    pub(crate) fn sources(&self) -> impl Iterator<Item = GroupId> {
+    pub(crate) fn source_groups(&self) -> impl Iterator<Item = GroupId> {
         self.fetches.values().map(|fetch| fetch.source_group)
     }
 
-    pub(crate) fn reservations(&self) -> impl Iterator<Item = u64> {
-        self.fetches.values().map(SlotFetch::total_reserved)
+    pub(crate) fn reserved_bytes_per_slot(&self) -> impl Iterator<Item = u64> {
+        self.fetches.values().map(IncomingSlotFetch::total_reserved_bytes)
     }
 
-    /// If slots wait for capacity, returns the smallest shortfall of any one slot and their total shortfall, in bytes.
-    pub(crate) fn capacity_shortfall(&self) -> Option<(u64, u64)> {
-        let shortfalls =
-            || self.fetches.values().map(SlotFetch::shortfall).filter(|&bytes| bytes > 0);
+    /// If incoming slots lack memory or log space, returns the missing bytes: the least for one slot, and the total.
+    pub(crate) fn reservation_shortfall_bytes(&self) -> Option<(u64, u64)> {
+        let per_slot = || self.fetches.values().map(IncomingSlotFetch::reservation_shortfall_bytes);
+        let shortfalls = || per_slot().filter(|&bytes| bytes > 0);
         Some((shortfalls().min()?, shortfalls().fold(0, u64::saturating_add)))
     }
 
     /// Starts fetching more incoming slots, round-robin, up to the concurrency limit.
-    fn start_fetches(&mut self, view: MoveInputs<'_>) {
-        let with_room = self.fetches.values().filter(|fetch| fetch.total_reserved() > 0).count()
-            + view.resources.import_budget.available_imports();
-        let wanted = self.small_chunk_counter.slots_max(FETCHES_MAX);
+    fn start_fetches(&mut self, view: MigrationInputs<'_>) {
+        let with_room =
+            self.fetches.values().filter(|fetch| fetch.total_reserved_bytes() > 0).count()
+                + view.resources.import_budget.available_imports();
+        let wanted = self.concurrency_limiter.concurrent_slots_max(FETCHES_MAX);
         let slots_max = wanted.min(with_room).max(*FETCHES_MAX.start());
         let arriving = view.slots.arriving_slots();
         let last = self.last_started_slot;
@@ -247,15 +256,16 @@ impl SlotImporter {
                 break;
             }
             let from = view.slots.source_of(slot).expect("what arrives comes from somewhere");
-            // A slot that is moving back cannot be fetched until its old frozen copy here is dropped.
+            // If a slot returns to this group, the copy left over from when it moved away must be dropped before the fetch.
             let is_importing = || matches!(view.machine.slot_state(slot), SlotState::Arriving(_));
             if from != NO_GROUP
-                && (!self.silent_sources.contains(&from) || self.offered_slots.contains(&slot))
+                && (!self.unresponsive_source_groups.contains(&from)
+                    || self.slots_offered_by_sources.contains(&slot))
                 && is_importing()
                 && !self.fetches.contains_key(&slot)
             {
-                self.fetches.insert(slot, SlotFetch::new(from));
-                self.offered_slots.remove(&slot);
+                self.fetches.insert(slot, IncomingSlotFetch::new(from));
+                self.slots_offered_by_sources.remove(&slot);
                 self.last_started_slot = slot;
             }
         }
@@ -264,14 +274,14 @@ impl SlotImporter {
 
 /// Reports to the source group which of the `slots` that it froze in `epoch` are taken over, and which are refused.
 pub(super) fn send_handover_results(
-    view: MoveInputs<'_>,
+    view: MigrationInputs<'_>,
     source: GroupId,
     epoch: u64,
     slots: &[SlotRun],
-    effects: &mut MoveEffects,
+    effects: &mut MigrationEffects,
 ) {
-    let [taken, refused] = [HandoverStatus::Taken, HandoverStatus::Refused]
-        .map(|it| view.filter_by_handover(slots, epoch, it));
+    let taken = view.slots_with_handover_status(slots, epoch, TakenByDestination);
+    let refused = view.slots_with_handover_status(slots, epoch, RefusedByDestination);
     if !taken.is_empty() {
         effects.send(source, &Message::Taken { epoch, slots: taken });
     }
@@ -281,29 +291,30 @@ pub(super) fn send_handover_results(
 }
 
 /// Takes the next step in fetching one slot.
-fn advance_fetch(
-    fetch: &mut SlotFetch,
+fn advance_slot_fetch(
+    fetch: &mut IncomingSlotFetch,
     source: &mut SourceGroup,
-    view: MoveInputs<'_>,
+    view: MigrationInputs<'_>,
     (slot, arrival): (Slot, ImportProgress),
     budget: &mut ImportBudget,
     now: Time,
-    effects: &mut MoveEffects,
+    effects: &mut MigrationEffects,
 ) {
     let (epoch, group, chunk) = (view.slots.epoch(), view.group, arrival.next);
     match fetch.step(view, arrival, budget, source, now, effects) {
         FetchStep::Wait => {}
-        FetchStep::RequestChunk { by_all_paths, capacity: quota } => {
+        FetchStep::RequestChunk { also_via_relay_nodes, reserved_bytes: quota } => {
             let message = Message::Pull { epoch, group, slot, transfer: arrival.id, chunk, quota };
-            effects.send_or_resend(fetch.source_group, &message, by_all_paths);
+            effects.send_or_resend(fetch.source_group, &message, also_via_relay_nodes);
         }
         FetchStep::Restart => {
             tracing::warn!(%group, %slot, "what comes of a slot does not fit what is here: once more");
-            let restart = Order::RestartArrival { epoch, slot, transfer_id: arrival.id };
-            effects.queue_control(&restart, fetch.is_frozen);
+            let restart = Order::RestartArrival { epoch, slot, transfer: arrival.id };
+            effects.queue_control_command(&restart, fetch.is_frozen);
         }
         FetchStep::ServeSlot => {
-            effects.queue_control(&Order::Serve { epoch, slot, transfer: arrival.id }, true);
+            effects
+                .queue_control_command(&Order::Serve { epoch, slot, transfer: arrival.id }, true);
         }
     }
 }

@@ -26,7 +26,7 @@ use sunstar_base::{NodeId, Term, Time};
 
 use self::exporter::SlotExporter;
 use self::gaining::SlotImporter;
-use self::halt_reporter::HaltReporter;
+use self::halt_reporter::InventoryReporter;
 use self::offers::SlotOffers;
 use self::report::ProgressReporter;
 
@@ -37,18 +37,18 @@ pub(crate) struct MigrationState {
     pub reported_term: Term,
     /// The Raft term in which this leader's migration state is valid; `None` while no slot has to move.
     pub term: Option<Term>,
-    /// `GroupSlots::change_count` at the leader's last slot migration step.
-    pub last_change_count: u64,
+    /// The value of `GroupSlots::change_count` when the leader last worked on migrations, to detect changes since.
+    pub seen_slot_change_count: u64,
     /// When to run the next migration step: the replica's entry in `SlotMover::timers`.
     pub next_step_at: Option<Time>,
     pub importer: SlotImporter,
     pub exporter: SlotExporter,
-    slot_offers: SlotOffers,
-    halt_reporter: HaltReporter,
+    outgoing_slot_offers: SlotOffers,
+    inventory_reporter: InventoryReporter,
     /// The members whose disks are full, with the times of their first and last reports.
     pub full_disks: VecMap<NodeId, (Time, Time)>,
     /// Retries of adopting a newer shard map: the epoch at the last try, the next try's time, and the try count.
-    next_epoch_retry: Option<(u64, Time, u32)>,
+    map_adoption_retry: Option<(u64, Time, u32)>,
     pub reporter: ProgressReporter,
 }
 

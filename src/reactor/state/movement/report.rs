@@ -4,14 +4,14 @@ use sunstar_base::{Micros, Time};
 use sunstar_placement::META;
 use sunstar_wire::movement::Message;
 
-use super::effects::MoveEffects;
+use super::effects::MigrationEffects;
 use super::state::GroupSlots;
-use super::view::MoveInputs;
+use super::view::MigrationInputs;
 
 /// The interval between a group's progress reports to group 0's leader.
 const REPORT_INTERVAL: Micros = Micros::from_millis(500);
 
-/// How often an unchanged report is sent, because it might be lost.
+/// How many times the same progress report is sent, in case a message is lost.
 pub(crate) const REPORT_REPEATS: u32 = 3;
 
 /// A group's migration progress: its map epoch, its membership epoch, and how many slots arrive and leave.
@@ -30,8 +30,13 @@ impl ProgressReporter {
     /// Reports the group's progress: at intervals while it changes, and a few more times
     /// afterwards. The end of all moves is reported at once, because an operator may be waiting for
     /// it.
-    pub(super) fn send(&mut self, view: MoveInputs<'_>, now: Time, effects: &mut MoveEffects) {
-        let current = progress_of(view.slots);
+    pub(super) fn send(
+        &mut self,
+        view: MigrationInputs<'_>,
+        now: Time,
+        effects: &mut MigrationEffects,
+    ) {
+        let current = migration_progress(view.slots);
         let changed = self.last_sent.is_none_or(|(reported, _)| reported != current);
         if changed {
             self.repeats_left = REPORT_REPEATS;
@@ -59,7 +64,7 @@ impl ProgressReporter {
     }
 }
 
-pub(crate) fn progress_of(slots: &GroupSlots) -> MigrationProgress {
+pub(crate) fn migration_progress(slots: &GroupSlots) -> MigrationProgress {
     let (arriving, leaving) = (slots.arriving_slots().len(), slots.leaving_slots().len());
     (slots.epoch(), slots.members_epoch(), arriving, leaving)
 }

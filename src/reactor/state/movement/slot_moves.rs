@@ -16,7 +16,7 @@ pub(super) struct SlotMoves(Vec<(SlotRun, u64)>);
 
 impl SlotMoves {
     /// Builds the map from ascending slot ranges that all have the same `epoch`.
-    pub(super) fn from_runs(runs: &[SlotRun], epoch: u64) -> Self {
+    pub(super) fn from_ranges(runs: &[SlotRun], epoch: u64) -> Self {
         Self(runs.iter().map(|&run| (run, epoch)).collect())
     }
 
@@ -34,7 +34,7 @@ impl SlotMoves {
     }
 
     /// Returns the number of slot ranges.
-    pub(super) fn run_count(&self) -> u32 {
+    pub(super) fn slot_range_count(&self) -> u32 {
         u32::try_from(self.0.len()).expect("runs of distinct slots")
     }
 

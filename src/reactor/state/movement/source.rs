@@ -1,7 +1,7 @@
 //! Retry timing for the chunk requests that a slot's new owner sends to its old owner.
 //!
-//! If the old owner has said anything since a request, only that request is lost or slow, and it is repeated alone. If
-//! the old owner is silent, one request probes for all the others, and only that one goes by every path.
+//! If the old owner has sent anything since a request, it is reachable, so just that request is resent. If it is
+//! silent, only one of the pending requests is resent, as a probe, both directly and relayed through other nodes.
 
 use sunstar_base::backoff::Backoff;
 use sunstar_base::{Micros, Time};
@@ -15,14 +15,14 @@ pub(super) struct SourceGroup {
     last_message_at: Time,
     /// The number of retries sent to the silent source group since `last_message_at`, and when the next may be sent.
     unanswered_probes: u32,
-    probe_at: Time,
+    next_probe_at: Time,
     /// The longest response time of a recent chunk request.
     answer_time: Micros,
 }
 
 impl SourceGroup {
-    pub(super) const fn record_message(&mut self, now: Time) {
-        (self.last_message_at, self.unanswered_probes, self.probe_at) = (now, 0, now);
+    pub(super) const fn record_message_received(&mut self, now: Time) {
+        (self.last_message_at, self.unanswered_probes, self.next_probe_at) = (now, 0, now);
     }
 
     pub(super) fn record_latency(&mut self, took: Micros) {
@@ -44,10 +44,10 @@ impl SourceGroup {
         if self.last_message_at > asked_at {
             return Ok(0);
         }
-        if now < self.probe_at {
-            return Err(self.probe_at);
+        if now < self.next_probe_at {
+            return Err(self.next_probe_at);
         }
-        self.probe_at = now + RETRY_BACKOFF.after(self.unanswered_probes);
+        self.next_probe_at = now + RETRY_BACKOFF.after(self.unanswered_probes);
         self.unanswered_probes = self.unanswered_probes.saturating_add(1);
         Ok(self.unanswered_probes)
     }
@@ -63,7 +63,7 @@ mod tests {
         let ticks = (1..1_000).map(|tick| Time(tick * 10_000));
         let attempts = ticks.flat_map(|now| [now; 32]);
         assert_eq!(attempts.filter(|&now| source.allow_retry(asked_at, now).is_ok()).count(), 10);
-        source.record_message(Time(10_000_000));
+        source.record_message_received(Time(10_000_000));
         assert!((0..32).all(|_| source.allow_retry(asked_at, Time(10_000_000)) == Ok(0)));
     }
 }

@@ -8,26 +8,26 @@ use super::state::GroupSlots;
 
 /// The state that a leader reads to decide about its group's slots.
 #[derive(Clone, Copy)]
-pub(crate) struct MoveInputs<'a> {
+pub(crate) struct MigrationInputs<'a> {
     pub group: GroupId,
     pub machine: &'a Machine,
     pub slots: &'a GroupSlots,
-    /// Whether control entries are queued or unapplied, so that the state is about to change.
+    /// Whether internal log entries, such as migration steps, are queued or unapplied, and so will change the state.
     pub has_pending_control_entry: bool,
     /// The capacity and settings that the core provides for the group's slot moves.
-    pub resources: MoveResources,
+    pub resources: MigrationResources,
 }
 
 /// The capacity and settings that a core provides for one group's slot moves.
 #[derive(Clone, Copy)]
-pub(crate) struct MoveResources {
+pub(crate) struct MigrationResources {
     /// The memory and log space that can still be reserved for incoming slots.
     pub import_budget: ImportBudget,
-    /// Whether the disk is full, so that only frozen slots are fetched.
+    /// Whether the disk is full. The group then imports only the slots that their old owner has stopped serving.
     pub disk_full: bool,
-    /// Whether copy-on-write images hold so much memory that exports must be sent without rate limiting.
-    pub has_image_pressure: bool,
-    /// The approximate chunk size in bytes. A slot is frozen once no more than this is left to send.
+    /// Whether copy-on-write snapshots use so much memory that slots must be sent at full speed, to free it sooner.
+    pub is_cow_memory_high: bool,
+    /// The approximate chunk size in bytes. A migrating slot stops being served once at most this much is left to send.
     pub chunk_bytes: usize,
     /// The current time on the clock that timestamps the group's log entries.
     pub log_time: WallTime,

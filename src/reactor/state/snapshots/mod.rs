@@ -17,7 +17,7 @@ use self::outgoing::OutgoingSnapshots;
 use self::receiving::SnapshotReceiver;
 use self::stream::SnapshotStream;
 use self::throttle::SnapshotThrottle;
-use super::memory::image_cost::{ImageCost, ImageUse};
+use super::memory::image_cost::{CowImageMemoryCost, CowImagePurpose};
 use crate::effects::{Effects, SnapshotWrite};
 use crate::planted::{PlantedBug, is_planted};
 
@@ -50,7 +50,7 @@ pub(crate) struct Snapshots {
     paused_until: Option<Time>,
     /// Received states that wait for their turn to be written.
     pub pending_installs: VecDeque<(GroupId, SnapshotMeta, PendingInstall)>,
-    /// The groups whose received chunks wait to be restored, each once, served in turn.
+    /// The round-robin queue of groups that have received snapshot chunks to load. No group is listed twice.
     pub restore_queue: VecDeque<GroupId>,
     /// Snapshots on their way to followers.
     pub outgoing: OutgoingSnapshots,
@@ -71,7 +71,7 @@ impl Snapshots {
 
     /// Passes the states that finished transfers held to `garbage`, to be freed.
     pub(crate) fn free_ended_transfers(&mut self, garbage: &mut GarbageQueue) {
-        for stream in self.outgoing.take_ended() {
+        for stream in self.outgoing.take_ended_streams() {
             garbage.add_snapshot(stream.into_contents());
         }
     }
@@ -81,7 +81,7 @@ impl Snapshots {
         self.groups_to_remove.extend_from_slice(groups);
     }
 
-    pub(crate) fn drain_into(&mut self, effects: &mut Effects) {
+    pub(crate) fn drain_into_effects(&mut self, effects: &mut Effects) {
         effects.snapshot_removals.append(&mut self.groups_to_remove);
     }
 
@@ -104,7 +104,7 @@ impl Snapshots {
     /// The most bytes of state that the snapshots being written or sent may hold, if all of it is
     /// overwritten meanwhile.
     pub(crate) fn retained_bytes_max(&self) -> u64 {
-        let job = self.write_job.as_ref().map_or(0, |job| job.stream.retained_bytes_max());
+        let job = self.write_job.as_ref().map_or(0, |job| job.snapshot_stream.retained_bytes_max());
         job + self.outgoing.retained_bytes_max()
     }
 
@@ -114,32 +114,35 @@ impl Snapshots {
     }
 
     /// Appends to `costs` the copy-on-write memory of each snapshot being written or sent, remeasuring `pages`.
-    pub(crate) fn measure_image_costs<'a>(
+    pub(crate) fn measure_cow_images<'a>(
         &mut self,
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
         pages: &Range<usize>,
-        costs: &mut Vec<ImageCost>,
+        costs: &mut Vec<CowImageMemoryCost>,
     ) {
-        // A received state is not measured, because nothing writes to it.
-        if let Some(WriteJob { group, purpose: WritePurpose::Compaction, stream, .. }) =
-            &mut self.write_job
+        // Skip a snapshot received from the leader: nothing modifies its state, so it causes no copy-on-write cost.
+        if let Some(job) = &mut self.write_job
+            && matches!(job.purpose, WritePurpose::Compaction)
         {
-            let (bytes, bytes_max) =
-                (stream.measure(state(*group), pages), stream.retained_bytes_max());
-            // This image is never dropped: the log cannot be compacted without it, and the disk write always progresses.
-            let used_for = ImageUse::Disk;
-            costs.push(ImageCost { group: *group, used_for, bytes, bytes_max, is_pinned: true });
+            // Never abort this snapshot to save memory: log compaction needs it, and the disk write always progresses.
+            costs.push(CowImageMemoryCost {
+                group: job.group,
+                purpose: CowImagePurpose::Disk,
+                bytes: job.snapshot_stream.measure(state(job.group), pages),
+                bytes_max: job.snapshot_stream.retained_bytes_max(),
+                is_undroppable: true,
+            });
         }
-        self.outgoing.measure_image_costs(now, state, pages, costs);
+        self.outgoing.measure_cow_images(now, state, pages, costs);
     }
 
     pub(crate) fn set_throttle(&mut self, throttle: SnapshotThrottle) {
         self.write_job.iter_mut().for_each(|job| job.throttle = Some(throttle));
     }
 
-    /// Returns whether the rate limit delays the next chunk. `logged` is the bytes logged since startup. The limit is
-    /// lifted if the snapshot `is_urgent`, or if a received snapshot waits behind it.
+    /// Returns whether the rate limit delays writing the snapshot's next chunk. `logged`: the bytes written to the log
+    /// since startup. There is no limit if `is_urgent`, or if a leader's snapshot is waiting to be written next.
     pub(crate) fn throttle_next_chunk(&mut self, now: Time, logged: u64, is_urgent: bool) -> bool {
         self.resume_at = self.write_job.as_mut().filter(|_| self.is_chunk_due).and_then(|job| {
             job.throttle.take_if(|_| is_urgent || !self.pending_installs.is_empty());
@@ -148,30 +151,30 @@ impl Snapshots {
         self.resume_at.is_some()
     }
 
-    /// Hands the next chunk of the snapshot being written to the disk, once the one before is written.
+    /// Issues the disk write for the current snapshot's next chunk, if the previous chunk's write has completed.
     pub(crate) fn write_due_chunk(&mut self, effects: &mut Effects) {
         let Some(job) = self.write_job.as_mut().filter(|_| self.is_chunk_due) else { return };
         self.is_chunk_due = false;
-        let (bytes, last) = job.stream.next_chunk();
+        let (bytes, last) = job.snapshot_stream.next_chunk();
         let offset = job.offset;
         job.offset += bytes.len() as u64;
         job.at_end = last;
-        let (snapshot, group, index) = (job.number, job.group, job.stream.meta.index);
+        let (snapshot, group, index) = (job.snapshot_id, job.group, job.snapshot_stream.meta.index);
         effects.snapshot_writes.push(SnapshotWrite { snapshot, group, index, offset, bytes, last });
     }
 
     /// Records that a chunk was written. Returns the snapshot once it is whole and durable.
     pub(crate) fn chunk_written(&mut self, number: u64) -> Option<WriteJob> {
         let ended = |job: &WriteJob| job.at_end || is_planted(PlantedBug::SnapshotDoneTooSoon);
-        let job = self.write_job.take_if(|job| job.number == number && ended(job));
+        let job = self.write_job.take_if(|job| job.snapshot_id == number && ended(job));
         self.finished_count += u64::from(job.is_some());
-        self.is_chunk_due = self.write_job.as_ref().is_some_and(|job| job.number == number);
+        self.is_chunk_due = self.write_job.as_ref().is_some_and(|job| job.snapshot_id == number);
         job
     }
 
     /// Records that writing a chunk failed on a full disk. Returns the aborted snapshot job.
     pub(crate) fn chunk_failed(&mut self, now: Time, number: u64) -> Option<WriteJob> {
-        let job = self.write_job.take_if(|job| job.number == number)?;
+        let job = self.write_job.take_if(|job| job.snapshot_id == number)?;
         self.is_chunk_due = false;
         self.paused_until = Some(now + SNAPSHOT_RETRY_AFTER);
         Some(job)
@@ -180,10 +183,10 @@ impl Snapshots {
 
 /// A snapshot being written to this node's disk; one at a time on a core.
 pub(crate) struct WriteJob {
-    pub number: u64,
+    pub snapshot_id: u64,
     pub group: GroupId,
     pub purpose: WritePurpose,
-    pub stream: SnapshotStream,
+    pub snapshot_stream: SnapshotStream,
     pub offset: u64,
     /// Whether the write of the snapshot's last chunk has been issued.
     pub at_end: bool,
@@ -201,8 +204,8 @@ pub(crate) enum WritePurpose {
 /// A received state that replaces the replica's once it is durable.
 pub(crate) struct PendingInstall {
     pub from: NodeId,
-    /// The number of the transfer that brought the state.
-    pub transfer: u64,
+    /// The ID of the snapshot transfer in which this state was received.
+    pub transfer_id: u64,
     /// The bytes of the transfer, which are acknowledged when the state is installed.
     pub bytes: u64,
     pub machine: Machine,

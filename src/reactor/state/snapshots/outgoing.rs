@@ -27,7 +27,7 @@ use sunstar_wire::peer::PeerBody;
 use super::stream::{CHUNK_BYTES, SnapshotStream};
 use crate::messages::chunk::ChunkAck;
 use crate::peers::Peers;
-use crate::state::memory::image_cost::{IDLE_TIMEOUT, ImageCost, ImageUse};
+use crate::state::memory::image_cost::{CowImageMemoryCost, CowImagePurpose, IDLE_TIMEOUT};
 
 /// The group and the follower of a snapshot transfer.
 type TransferKey = (GroupId, NodeId);
@@ -38,7 +38,7 @@ const TRANSFERS_MAX: usize = 8;
 const BYTES_PER_TURN: usize = CHUNK_BYTES;
 
 /// How many bytes one node may leave unacknowledged. Beyond that it is sent only one chunk of each transfer.
-const WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * CHUNK_BYTES as u64;
+const SEND_WINDOW_BYTES: RangeInclusive<u64> = 32 << 10..=4 * CHUNK_BYTES as u64;
 
 /// The fewest chunks that fill a window, so that the link is busy while one is acknowledged.
 const WINDOW_CHUNKS_MIN: usize = 4;
@@ -63,7 +63,7 @@ struct UnackedChunk {
     offset: u64,
     bytes: Vec<u8>,
     is_last: bool,
-    /// When the chunk was first sent, and the bytes then in flight to its node, including its own.
+    /// When the chunk was first sent. `in_flight_bytes` were then in flight to the same node, this chunk included.
     sent_at: Time,
     in_flight_bytes: u64,
 }
@@ -91,15 +91,15 @@ struct Transfer {
     term: Term,
     stream: SnapshotStream,
     /// The bytes read from `stream` so far, which is the next chunk's offset.
-    produced_bytes: u64,
+    next_chunk_offset: u64,
     is_stream_done: bool,
-    /// The chunks that the follower is not known to have, in order, without gaps up to `produced_bytes`.
+    /// The chunks that the follower is not known to have, in order, without gaps up to `next_chunk_offset`.
     chunks: VecDeque<UnackedChunk>,
     /// How many of `chunks`, from the first on, are in flight as far as is known.
     sent_count: usize,
     /// The offset of the last gap that the follower reported and that was resent. Every chunk after a lost one brings
     /// the same report, so it is resent only once.
-    resent_gap: Option<u64>,
+    last_resent_offset: Option<u64>,
     /// When the follower's last acknowledgement arrived, or else when the transfer began.
     acked_at: Time,
 }
@@ -107,12 +107,12 @@ struct Transfer {
 impl Transfer {
     /// The offset below which the follower has acknowledged everything. Never falls.
     fn acked_offset(&self) -> u64 {
-        self.chunks.front().map_or(self.produced_bytes, |chunk| chunk.offset)
+        self.chunks.front().map_or(self.next_chunk_offset, |chunk| chunk.offset)
     }
 
     /// Returns the snapshot bytes that were read for sending, and that the follower has not acknowledged.
     fn unacked_bytes(&self) -> u64 {
-        self.produced_bytes - self.acked_offset()
+        self.next_chunk_offset - self.acked_offset()
     }
 
     fn has_chunk_to_send(&self, link: LinkWindow) -> bool {
@@ -127,9 +127,9 @@ impl Transfer {
         if self.sent_count == self.chunks.len() {
             let (bytes, is_last) = self.stream.next_chunk_within(link.chunk_bytes_max);
             let in_flight_bytes = link.unacked_bytes + bytes.len() as u64;
-            let offset = self.produced_bytes;
+            let offset = self.next_chunk_offset;
             let chunk = UnackedChunk { offset, bytes, is_last, sent_at: now, in_flight_bytes };
-            self.produced_bytes = chunk.end();
+            self.next_chunk_offset = chunk.end();
             self.is_stream_done = is_last;
             self.chunks.push_back(chunk);
         }
@@ -143,12 +143,12 @@ impl Transfer {
             // The follower has restarted and lost its chunks, and the leader has already discarded them.
             return TransferProgress::Failed;
         }
-        if next_offset > self.produced_bytes || next_offset < self.acked_offset() {
+        if next_offset > self.next_chunk_offset || next_offset < self.acked_offset() {
             return TransferProgress::Continues;
         }
         self.acked_at = now;
         if next_offset == self.acked_offset() {
-            self.resend_gap(next_offset);
+            self.resend_missing_chunks(next_offset);
         }
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.end() <= next_offset) {
             // Ignore the last chunk's round trip, because its acknowledgement also waits for the follower's disk.
@@ -162,9 +162,9 @@ impl Transfer {
     }
 
     /// Resends the chunks from `next_offset` on, once for each gap.
-    fn resend_gap(&mut self, next_offset: u64) {
-        if self.resent_gap != Some(next_offset) {
-            self.resent_gap = Some(next_offset);
+    fn resend_missing_chunks(&mut self, next_offset: u64) {
+        if self.last_resent_offset != Some(next_offset) {
+            self.last_resent_offset = Some(next_offset);
             self.sent_count = 0;
         }
     }
@@ -175,7 +175,7 @@ pub(crate) struct OutgoingSnapshots {
     /// The transfers by group and follower; at most `TRANSFERS_MAX`.
     in_flight: VecMap<TransferKey, Transfer>,
     /// The flow control window of each node to which a snapshot is being sent.
-    windows: VecMap<NodeId, Window>,
+    link_windows: VecMap<NodeId, Window>,
     /// When to next check for unresponsive followers; set while any snapshot transfer is active.
     timeout_check_at: Option<Time>,
     /// The transfer that sent the last chunk, for round-robin scheduling.
@@ -197,7 +197,7 @@ impl OutgoingSnapshots {
         self.in_flight.is_empty()
     }
 
-    /// Whether the limits forbid another transfer, of a state of `bytes` bytes.
+    /// Whether sending one more snapshot, of `bytes` bytes, would exceed the limit on memory or concurrent transfers.
     pub(crate) fn is_full(&self, bytes: u64, RetainedBytesMax(max): RetainedBytesMax) -> bool {
         let exceeds_limit = !self.is_empty() && self.retained_bytes_max() + bytes > max;
         exceeds_limit || self.in_flight.len() >= TRANSFERS_MAX
@@ -208,25 +208,27 @@ impl OutgoingSnapshots {
         self.in_flight.values().map(|transfer| transfer.stream.retained_bytes_max()).sum()
     }
 
-    /// Appends to `costs` the copy-on-write memory of each snapshot being sent, remeasuring `pages`.
-    pub(super) fn measure_image_costs<'a>(
+    /// Appends to `costs` the extra memory that each outgoing copy-on-write snapshot keeps alive. Only the part of the
+    /// keyspace in `pages` is measured anew.
+    pub(super) fn measure_cow_images<'a>(
         &mut self,
         now: Time,
         state: &impl Fn(GroupId) -> Option<&'a Machine>,
         pages: &Range<usize>,
-        costs: &mut Vec<ImageCost>,
+        costs: &mut Vec<CowImageMemoryCost>,
     ) {
         for (key @ &(group, to), Transfer { stream, acked_at, .. }) in &mut self.in_flight {
             let (bytes, bytes_max) =
                 (stream.measure(state(group), pages), stream.retained_bytes_max());
-            let is_pinned =
+            let is_undroppable =
                 self.aborted_transfers.contains(key) && now.since(*acked_at) < IDLE_TIMEOUT;
-            let used_for = ImageUse::Member(to);
-            costs.push(ImageCost { group, used_for, bytes, bytes_max, is_pinned });
+            let purpose = CowImagePurpose::Member(to);
+            let cost = CowImageMemoryCost { group, purpose, bytes, bytes_max, is_undroppable };
+            costs.push(cost);
         }
     }
 
-    pub(crate) fn abort_for_memory(&mut self, key: TransferKey) {
+    pub(crate) fn abort_to_free_memory(&mut self, key: TransferKey) {
         self.end_transfer(|other, _| *other == key);
         self.aborted_transfers.insert(key);
     }
@@ -251,15 +253,16 @@ impl OutgoingSnapshots {
             id: transfer,
             term,
             stream,
-            produced_bytes: 0,
+            next_chunk_offset: 0,
             is_stream_done: false,
             chunks: VecDeque::new(),
             sent_count: 0,
-            resent_gap: None,
+            last_resent_offset: None,
             acked_at: now,
         };
         self.in_flight.insert((group, to), outgoing);
-        self.windows.entry(to).or_insert(Window::new(WINDOW_BYTES, election_timeout));
+        let window = Window::new(SEND_WINDOW_BYTES, election_timeout);
+        self.link_windows.entry(to).or_insert(window);
         self.timeout_check_at.get_or_insert(now + RESEND_AFTER);
     }
 
@@ -292,11 +295,11 @@ impl OutgoingSnapshots {
     fn link_to(&self, node: NodeId) -> LinkWindow {
         let transfers = || self.in_flight.iter().filter(|((_, to), _)| *to == node);
         let unacked_bytes = transfers().map(|(_, transfer)| transfer.unacked_bytes()).sum();
-        let window_bytes = self.windows[&node].bytes();
+        let window_bytes = self.link_windows[&node].bytes();
         let chunk_count = transfers().count().max(WINDOW_CHUNKS_MIN);
-        // Once the send window is at its maximum, the link is fast, so do not split chunks. That saves copying them.
+        // Split chunks to fit the send window, unless it is at its maximum: on so fast a link, splitting only costs copies.
         let narrow =
-            usize::try_from(window_bytes).ok().filter(|_| window_bytes < *WINDOW_BYTES.end());
+            usize::try_from(window_bytes).ok().filter(|_| window_bytes < *SEND_WINDOW_BYTES.end());
         let chunk_bytes_max = narrow.map_or(usize::MAX, |bytes| bytes / chunk_count);
         LinkWindow { unacked_bytes, window_bytes, chunk_bytes_max }
     }
@@ -312,7 +315,7 @@ impl OutgoingSnapshots {
         let chunk = PeerBody::SnapshotChunk { transfer, index, term: covered, offset, last, data };
         peers.send_body(to, group, term, &chunk);
         // Use one frame per chunk. Chunks in one frame arrive together, which would inflate the measured round trip.
-        peers.end_frame(to, group);
+        peers.close_outgoing_frame(to, group);
         data.len()
     }
 
@@ -323,9 +326,9 @@ impl OutgoingSnapshots {
         key @ (_, from): TransferKey,
         ack: ChunkAck,
     ) -> TransferProgress {
-        let transfer = self.in_flight.get_mut(&key).filter(|it| it.id == ack.transfer);
+        let transfer = self.in_flight.get_mut(&key).filter(|it| it.id == ack.transfer_id);
         let Some(transfer) = transfer else { return TransferProgress::Continues };
-        let window = self.windows.get_mut(&from).expect("a transfer has a window");
+        let window = self.link_windows.get_mut(&from).expect("a transfer has a window");
         let progress = if ack.failed {
             TransferProgress::Failed
         } else {
@@ -347,7 +350,7 @@ impl OutgoingSnapshots {
         }
     }
 
-    /// Ends the snapshot transfers of `group`, except those started in `leads_in`, the term that this node leads.
+    /// Ends `group`'s snapshot transfers from other terms. `leads_in` is the current term if this node leads, else `None`.
     pub(crate) fn end_stale_transfers(&mut self, group: GroupId, leads_in: Option<Term>) {
         if !self.is_empty() {
             self.end_transfer(|key, transfer| key.0 == group && Some(transfer.term) != leads_in);
@@ -359,11 +362,11 @@ impl OutgoingSnapshots {
         let ended = self.in_flight.take_if(|key, transfer| ends(key, transfer)).into_iter();
         let (keys, streams): (_, Vec<_>) = ended.map(|(key, ended)| (key, ended.stream)).unzip();
         self.ended_streams.extend(streams);
-        self.windows.retain(|node, _| self.in_flight.keys().any(|(_, to)| to == node));
+        self.link_windows.retain(|node, _| self.in_flight.keys().any(|(_, to)| to == node));
         keys
     }
 
-    pub(super) fn take_ended(&mut self) -> Vec<SnapshotStream> {
+    pub(super) fn take_ended_streams(&mut self) -> Vec<SnapshotStream> {
         std::mem::take(&mut self.ended_streams)
     }
 

@@ -6,7 +6,7 @@ use sunstar_base::{Index, NodeId, Term};
 use sunstar_kv::GarbageQueue;
 
 use super::stream::Loader;
-use crate::messages::chunk::Chunk;
+use crate::messages::chunk::SnapshotChunk;
 
 /// A snapshot being received from a leader. The transfer ends with that leader's term.
 #[derive(Default)]
@@ -34,7 +34,7 @@ pub(crate) struct SnapshotReceiver {
 pub(crate) struct TransferId {
     pub node: NodeId,
     pub term: Term,
-    pub transfer: u64,
+    pub sequence_number: u64,
 }
 
 pub(crate) enum ChunkResult {
@@ -53,11 +53,15 @@ impl SnapshotReceiver {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         let arrived: usize = self.queued_chunks.iter().map(Vec::len).sum();
-        arrived as u64 + self.loader.state_bytes() + self.state_bytes
+        arrived as u64 + self.loader.restored_state_bytes() + self.state_bytes
     }
 
     /// Queues a chunk if it is the next one, and if the snapshot stays within `bytes_max` bytes.
-    pub(crate) fn accept_chunk(&mut self, chunk: &Chunk<'_>, bytes_max: u64) -> ChunkResult {
+    pub(crate) fn accept_chunk(
+        &mut self,
+        chunk: &SnapshotChunk<'_>,
+        bytes_max: u64,
+    ) -> ChunkResult {
         if self.has_last_chunk || chunk.offset != self.next_offset {
             return ChunkResult::OutOfOrder(self.next_offset);
         }

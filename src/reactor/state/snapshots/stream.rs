@@ -27,15 +27,15 @@ pub(crate) struct SnapshotStream {
     pub lane_positions: Option<Cut>,
     writer: SnapshotWriter,
     contents: kv::Snapshot,
-    /// The bytes of the state when the snapshot was taken.
+    /// The most memory that this snapshot can keep alive: the size of the whole state when it was taken.
     retained_bytes_max: u64,
     is_header_sent: bool,
     /// A chunk that is being returned in parts, and the number of its bytes already returned.
-    split_chunk: Option<(Vec<u8>, usize)>,
+    partly_returned_chunk: Option<(Vec<u8>, usize)>,
 }
 
 impl SnapshotStream {
-    /// A snapshot of `machine` as it is now, of a group with one lane.
+    /// Starts a snapshot of the current state of `machine`, for a group with a single Raft log.
     #[cfg(test)]
     pub(crate) fn new(
         identity: wal::LogOwner,
@@ -58,16 +58,15 @@ impl SnapshotStream {
         meta: SnapshotMeta,
         lane_positions: Option<Cut>,
     ) -> Self {
-        let writer =
-            SnapshotWriter::new(&build_header(identity, group, &meta, lane_positions.as_ref()));
+        let header = build_header(identity, group, &meta, lane_positions.as_ref());
         Self {
             meta,
             lane_positions,
-            writer,
+            writer: SnapshotWriter::new(&header),
             contents: machine.snapshot(),
             retained_bytes_max: machine.bytes(),
             is_header_sent: false,
-            split_chunk: None,
+            partly_returned_chunk: None,
         }
     }
 
@@ -76,10 +75,11 @@ impl SnapshotStream {
         self.contents
     }
 
-    /// Measures how much of `pages` the live `state` has overwritten, if it is available. Returns the total for all pages.
+    /// Returns the bytes that the snapshot retains because the live `state` has overwritten them. If `state` is given,
+    /// first measures `pages` again.
     pub(super) fn measure(&mut self, state: Option<&Machine>, pages: &Range<usize>) -> u64 {
         if let Some(machine) = state {
-            self.contents.measure_overwritten(machine, pages.clone());
+            self.contents.measure_overwritten_bytes(machine, pages.clone());
         }
         self.contents.overwritten_bytes()
     }
@@ -91,7 +91,7 @@ impl SnapshotStream {
 
     /// As [`Self::next_chunk`], but splits chunks of more than `bytes_max` bytes. The last chunk is small, and stays whole.
     pub(super) fn next_chunk_within(&mut self, bytes_max: usize) -> (Vec<u8>, bool) {
-        let (chunk, from) = match self.split_chunk.take() {
+        let (chunk, from) = match self.partly_returned_chunk.take() {
             Some(divided) => divided,
             None => match self.next_chunk() {
                 (chunk, false) if chunk.len() > bytes_max => (chunk, 0),
@@ -100,7 +100,7 @@ impl SnapshotStream {
         };
         let end = chunk.len().min(bytes_max.saturating_add(from));
         let part = chunk[from..end].to_vec();
-        self.split_chunk = (end < chunk.len()).then_some((chunk, end));
+        self.partly_returned_chunk = (end < chunk.len()).then_some((chunk, end));
         (part, false)
     }
 
@@ -172,11 +172,11 @@ pub(crate) enum LoadError {
     #[error(transparent)]
     File(#[from] wal::SnapshotError),
     #[error("{1}")]
-    Contents(GroupId, kv::RestoreError),
+    InvalidContents(GroupId, kv::RestoreError),
     #[error("{1}")]
-    Metadata(GroupId, String),
+    InvalidMetadata(GroupId, String),
     #[error("{1}")]
-    Lanes(GroupId, CutError),
+    InvalidLanePositions(GroupId, CutError),
 }
 
 /// Verifies a snapshot file and restores the state in it, as its bytes come.
@@ -185,8 +185,8 @@ pub(crate) struct Loader {
     reader: wal::SnapshotReader,
     /// The state being restored, once the header has named its group.
     restorer: Option<kv::Restorer>,
-    /// Why the file cannot be used. An error in the contents counts only if the file is undamaged,
-    /// so the rest is still read and verified.
+    /// Why the snapshot cannot be loaded. After a decoding error the rest of the file is still verified, because if the
+    /// file turns out to be damaged, the damage is reported instead.
     error: Option<LoadError>,
 }
 
@@ -210,13 +210,13 @@ impl Loader {
         let Some(chunk) = self.reader.next_chunk()? else { return Ok(false) };
         if self.error.is_none() {
             let restore = self.restorer.get_or_insert_with(|| kv::Restorer::new(group));
-            restore.read_chunk(chunk).map_err(|error| LoadError::Contents(group, error))?;
+            restore.read_chunk(chunk).map_err(|error| LoadError::InvalidContents(group, error))?;
         }
         Ok(true)
     }
 
-    pub(super) fn state_bytes(&self) -> u64 {
-        self.restorer.as_ref().map_or(0, kv::Restorer::bytes)
+    pub(super) fn restored_state_bytes(&self) -> u64 {
+        self.restorer.as_ref().map_or(0, kv::Restorer::restored_bytes)
     }
 
     /// The partly restored state, to be freed.
@@ -234,15 +234,16 @@ impl Loader {
             return Err(error);
         }
         let group = header.group;
-        let contents = |error| LoadError::Contents(group, error);
+        let contents = |error| LoadError::InvalidContents(group, error);
         let restore = self.restorer.ok_or(contents(kv::RestoreError::Incomplete))?;
         let machine = restore.finish().map_err(contents)?;
-        let metadata_error = |error: String| LoadError::Metadata(group, error);
+        let metadata_error = |error: String| LoadError::InvalidMetadata(group, error);
         GroupSlots::load(&machine).map_err(|error| metadata_error(error.to_string()))?;
         decode_shard_master(&machine).map_err(|error| metadata_error(error.to_string()))?;
         let encoded = &header.lane_positions;
         let lane_positions = (!encoded.is_empty()).then(|| Cut::decode(encoded)).transpose();
-        let lane_positions = lane_positions.map_err(|error| LoadError::Lanes(group, error))?;
+        let lane_positions =
+            lane_positions.map_err(|error| LoadError::InvalidLanePositions(group, error))?;
         Ok(SnapshotContents { group, meta: header_to_meta(header), machine, lane_positions })
     }
 }
@@ -271,9 +272,8 @@ fn build_header(
 }
 
 fn header_to_meta(header: SnapshotHeader) -> SnapshotMeta {
-    let SnapshotHeader {
-        voters, old_voters: outgoing, learners, voters_next, incarnations, ..
-    } = header;
+    let SnapshotHeader { voters, learners, voters_next, incarnations, .. } = header;
+    let outgoing = header.old_voters;
     let configuration = Configuration { voters, outgoing, learners, voters_next, incarnations };
     let SnapshotHeader { index, term, timestamp, .. } = header;
     SnapshotMeta { index, term, timestamp, configuration }
@@ -286,9 +286,9 @@ impl From<LoadError> for RecoverError {
     fn from(error: LoadError) -> Self {
         match error {
             LoadError::File(error) => Self::DamagedSnapshot(error),
-            LoadError::Contents(group, _)
-            | LoadError::Metadata(group, _)
-            | LoadError::Lanes(group, _) => {
+            LoadError::InvalidContents(group, _)
+            | LoadError::InvalidMetadata(group, _)
+            | LoadError::InvalidLanePositions(group, _) => {
                 Self::BadSnapshotContents { group, reason: error.to_string() }
             }
         }

@@ -5,14 +5,14 @@
 
 use sunstar_base::{Micros, Time};
 
-/// The snapshot bytes allowed per byte logged meanwhile. A log as large as the state thus grows by half before it is
-/// compacted.
-pub(crate) const BYTES_PER_LOGGED_BYTE: u64 = 2;
+/// The bytes of snapshot that may be written for each byte appended to the log. So while a snapshot is written, the log
+/// grows by half the snapshot's size.
+pub(crate) const SNAPSHOT_BYTES_PER_LOG_BYTE: u64 = 2;
 
 /// The minimum write rate, in bytes per microsecond (MB/s), so that a snapshot finishes even when the log is idle.
 const BYTES_PER_US_MIN: u64 = 32;
 
-/// A snapshot's rate limit, defined by its start time and the bytes logged by then.
+/// Paces a snapshot's writes by the time elapsed, and the bytes appended to the log, since the snapshot began.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotThrottle {
     pub started_at: Time,
@@ -22,7 +22,7 @@ pub(crate) struct SnapshotThrottle {
 impl SnapshotThrottle {
     /// Returns when the chunk at `offset` may be written, given that `logged` bytes have been logged so far.
     pub(super) fn next_write_at(self, offset: u64, logged: u64) -> Time {
-        let is_earned = offset <= BYTES_PER_LOGGED_BYTE * (logged - self.logged_bytes);
+        let is_earned = offset <= SNAPSHOT_BYTES_PER_LOG_BYTE * (logged - self.logged_bytes);
         self.started_at + Micros(if is_earned { 0 } else { offset / BYTES_PER_US_MIN })
     }
 }

@@ -14,28 +14,28 @@ use sunstar_base::{GroupId, Index, Micros, Term, Time};
 use sunstar_raft as raft;
 use sunstar_wal::{self as wal, BatchNumber};
 
-use super::segment_waits::SegmentWaits;
+use super::segment_waits::SegmentWaitStats;
 use crate::convert;
-use crate::effects::{Effects, LogWrite, PrepareSegment};
+use crate::effects::{CreateSegment, Effects, LogWrite};
 use crate::planted::{PlantedBug, is_planted};
 
 /// The idle time after which a sealing batch is written. The log alone then proves that everything acknowledged is
 /// durable, so damage cannot be mistaken for a torn tail.
-const IDLE_SEAL_AFTER: Micros = Micros::from_millis(500);
+const DURABILITY_MARKER_DELAY: Micros = Micros::from_millis(500);
 
-/// How long a leader's log write may wait to be batched with follower entries, counted from when those were last
-/// staged. It is also the longest that a slow follower delays a commit.
+/// A core's leaders delay their log writes to share a disk write with its follower replicas, for up to this long after
+/// those last queued entries. So a slow follower also delays a commit by no more than this.
 const LEADER_WRITE_DELAY: Micros = Micros::from_millis(1);
 
 /// The bytes of leaders' staged entries at which they are written without waiting to batch with followers' entries.
-const DELAYED_BYTES_MAX: usize = 64 << 10;
+const DELAYED_WRITE_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StagingRole {
-    /// The replica is a follower, and queues its entries for the log write at this time.
+    /// The entries to persist come from a follower. Holds the time at which they are queued for writing.
     Follower(Time),
     /// A leader whose reachable followers form a majority without it, so that its own write may be delayed.
-    LeaderWithQuorum,
+    LeaderWithFollowerQuorum,
     Other,
 }
 
@@ -47,36 +47,36 @@ pub(crate) enum DeferredAction {
     /// Reports to the group's Raft instance that its log is durable up to the given term and index.
     ReportDurable(GroupId, Term, Index),
     /// Removes the snapshots of a group, once the log records that it has left this node.
-    Retired(GroupId),
+    RemoveGroupSnapshots(GroupId),
 }
 
-/// The core's log, and the actions that wait for its batches.
+/// The core's write-ahead log, and the actions that must wait until one of its writes is durable.
 #[derive(Debug)]
 pub(crate) struct Persistence {
     log: wal::Log,
     in_flight_max: usize,
     /// The actions to run once the log records that are now queued for writing are durable.
     staged_actions: Vec<DeferredAction>,
-    /// The actions that wait for each issued batch, ascending by batch.
+    /// For each batch of log records being written, oldest first: the actions to run once it is durable.
     issued_actions: VecDeque<(BatchNumber, Vec<DeferredAction>)>,
     newest_batch: BatchNumber,
-    /// The bytes of leaders' staged entries that may be delayed, and until when they wait for a follower's entries.
-    delayed_bytes: usize,
-    delay_until: Time,
-    /// When to write the extra batch that proves an idle log's earlier batches durable, if one is needed.
-    seal_at: Option<Time>,
-    space_reserve: wal::DiskReserve,
+    /// The bytes that this core's leaders hold back, and until when, to share a disk write with its follower replicas.
+    delayable_entry_bytes: usize,
+    write_delayed_until: Time,
+    /// When an idle log writes one more batch, if needed, so that recovery can tell that the earlier ones were durable.
+    durability_marker_due_at: Option<Time>,
+    disk_reserve: wal::DiskReserve,
     removals: Vec<wal::SegmentId>,
     /// Whether the next event-loop turn must write a batch that records which segments were released.
-    must_log_freed_segments: bool,
+    has_unlogged_segment_release: bool,
     scratch_writes: Vec<wal::SegmentWrite>,
-    wanted_segments: Vec<wal::SegmentId>,
+    segments_to_create: Vec<wal::SegmentId>,
     /// Batches and bytes issued since start, for the status.
     batches: u64,
     written_bytes: u64,
     /// Statistics on log writes that waited for a new segment file since startup, for the status report.
-    segment_waits: SegmentWaits,
-    urgent_segment: Option<wal::SegmentId>,
+    segment_wait_stats: SegmentWaitStats,
+    segment_awaited_by_log: Option<wal::SegmentId>,
 }
 
 impl Persistence {
@@ -89,18 +89,18 @@ impl Persistence {
             staged_actions: Vec::new(),
             issued_actions: VecDeque::new(),
             newest_batch,
-            delayed_bytes: 0,
-            delay_until: Time(0),
-            seal_at: None,
-            space_reserve: wal::DiskReserve::default(),
+            delayable_entry_bytes: 0,
+            write_delayed_until: Time(0),
+            durability_marker_due_at: None,
+            disk_reserve: wal::DiskReserve::default(),
             removals: Vec::new(),
-            must_log_freed_segments: false,
+            has_unlogged_segment_release: false,
             scratch_writes: Vec::new(),
-            wanted_segments: Vec::new(),
+            segments_to_create: Vec::new(),
             batches: 0,
             written_bytes: 0,
-            segment_waits: SegmentWaits::default(),
-            urgent_segment: None,
+            segment_wait_stats: SegmentWaitStats::default(),
+            segment_awaited_by_log: None,
         }
     }
 
@@ -112,19 +112,20 @@ impl Persistence {
         &mut self.log
     }
 
-    /// Whether records staged now could be written in this event-loop turn.
+    /// Whether log records queued now could be written to disk in this event-loop iteration.
     pub(crate) fn can_write(&self) -> bool {
-        self.log.in_flight() < self.in_flight_max && self.log.staged_bytes() == self.delayed_bytes
+        self.log.in_flight() < self.in_flight_max
+            && self.log.staged_bytes() == self.delayable_entry_bytes
     }
 
-    /// Whether the disk is full, so that the log cannot grow beyond the space that it has in reserve.
+    /// Whether the disk is full, so that the log can use only the space that it has already allocated.
     pub(crate) fn is_full(&self) -> bool {
-        self.space_reserve.is_full()
+        self.disk_reserve.is_full()
     }
 
     /// Whether the disk is full and half of the log's reserved space is used. The rest is kept for terms and votes.
-    pub(crate) fn is_reserve_low(&self) -> bool {
-        self.space_reserve.is_low(&self.log)
+    pub(crate) fn is_disk_reserve_low(&self) -> bool {
+        self.disk_reserve.is_low(&self.log)
     }
 
     /// Stages the records that a Raft step wants durable, and the actions that wait for them.
@@ -140,9 +141,11 @@ impl Persistence {
         }
         match role {
             StagingRole::Follower(now) if last.is_some() => {
-                self.delay_until = now + LEADER_WRITE_DELAY;
+                self.write_delayed_until = now + LEADER_WRITE_DELAY;
             }
-            StagingRole::LeaderWithQuorum => self.delayed_bytes += self.log.staged_bytes() - before,
+            StagingRole::LeaderWithFollowerQuorum => {
+                self.delayable_entry_bytes += self.log.staged_bytes() - before;
+            }
             StagingRole::Follower(_) | StagingRole::Other => {}
         }
         if std::mem::take(&mut output.doubt_ended) {
@@ -158,26 +161,26 @@ impl Persistence {
 
     pub(crate) fn stage_retirement(&mut self, group: GroupId) {
         self.log.stage_group_retirement(group);
-        self.staged_actions.push(DeferredAction::Retired(group));
+        self.staged_actions.push(DeferredAction::RemoveGroupSnapshots(group));
     }
 
     /// Writes the staged log records, normally as one batch, unless too many writes are in flight.
     pub(crate) fn issue_writes(&mut self, now: Time, effects: &mut Effects) {
         if !self.may_delay_write(now) {
-            self.delayed_bytes = 0;
+            self.delayable_entry_bytes = 0;
         }
-        while self.delayed_bytes == 0
+        while self.delayable_entry_bytes == 0
             && self.log.in_flight() < self.in_flight_max
             && let Some(batch) = self.log.seal_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
             self.batches += 1;
-            self.seal_at = Some(now + IDLE_SEAL_AFTER);
+            self.durability_marker_due_at = Some(now + DURABILITY_MARKER_DELAY);
         }
-        if self.seal_at.is_some_and(|at| at <= now) {
-            self.seal_idle_log(now);
+        if self.durability_marker_due_at.is_some_and(|at| at <= now) {
+            self.write_durability_marker_if_idle(now);
         }
-        if std::mem::take(&mut self.must_log_freed_segments)
+        if std::mem::take(&mut self.has_unlogged_segment_release)
             && let Some(batch) = self.log.seal_release_batch(&mut self.scratch_writes)
         {
             self.newest_batch = batch;
@@ -186,8 +189,8 @@ impl Persistence {
         self.attach_actions_to_batch();
         self.emit_log_writes(effects);
         effects.segment_removals.append(&mut self.removals);
-        self.request_segments(now, effects);
-        self.track_segment_wait(now, effects);
+        self.request_new_log_segments(now, effects);
+        self.prioritize_awaited_segment(now, effects);
     }
 
     /// Records that a write is durable, and returns the actions that it releases.
@@ -196,57 +199,61 @@ impl Persistence {
         self.take_actions_upto(durable)
     }
 
-    /// Removes and returns the deferred actions that no longer wait for a log write.
+    /// Removes and returns the actions that were waiting for log writes which are now durable.
     pub(crate) fn take_ready_actions(&mut self) -> Vec<DeferredAction> {
         let early = is_planted(PlantedBug::ReleasedWhenIssued);
         self.take_actions_upto(if early { self.newest_batch } else { self.log.durable_batch() })
     }
 
-    pub(crate) fn segment_failed(&mut self, segment: wal::SegmentId, now: Time) {
-        self.space_reserve.segment_failed(&mut self.log, segment, now);
+    pub(crate) fn segment_creation_failed(&mut self, segment: wal::SegmentId, now: Time) {
+        self.disk_reserve.segment_creation_failed(&mut self.log, segment, now);
     }
 
     pub(crate) fn segment_ready(&mut self, segment: wal::SegmentId) {
-        self.space_reserve.segment_ready(&mut self.log, segment);
+        self.disk_reserve.segment_ready(&mut self.log, segment);
     }
 
     /// Removes spare segments to make room for a snapshot of about `bytes`, which has failed and
     /// will be tried again.
-    pub(crate) fn free_for_snapshot(&mut self, bytes: u64) {
-        self.space_reserve.yield_to_snapshot(&mut self.log, bytes, &mut self.removals);
+    pub(crate) fn free_disk_for_snapshot(&mut self, bytes: u64) {
+        self.disk_reserve.yield_to_snapshot(&mut self.log, bytes, &mut self.removals);
     }
 
     /// Records that a snapshot is durable, so that the log may create its spare segments again.
     pub(crate) fn snapshot_completed(&mut self) {
-        self.space_reserve.snapshot_completed();
+        self.disk_reserve.snapshot_completed();
         self.removals.extend(self.log.discard_idle_spare());
     }
 
     /// Removes spare segments while the log has more than `files_max` files, except the few that every log keeps.
     pub(crate) fn remove_spare_segments(&mut self, files_max: u64) {
         self.removals.extend(std::iter::from_fn(|| self.log.discard_excess_spare(files_max)));
-        // A released segment only becomes a spare with the next batch, so an idle log must be made to write one.
-        self.must_log_freed_segments = self.log.has_excess_released_segments(files_max);
+        // A freed segment becomes a deletable spare only after the next log write, so force one if the log is idle.
+        self.has_unlogged_segment_release = self.log.has_excess_released_segments(files_max);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        if self.must_log_freed_segments || !self.removals.is_empty() {
+        if self.has_unlogged_segment_release || !self.removals.is_empty() {
             return Some(Time(0));
         }
-        self.seal_at.into_iter().chain(self.space_reserve.retry_at()).chain(self.write_due()).min()
+        let retry_at = self.disk_reserve.segment_retry_at();
+        self.durability_marker_due_at.into_iter().chain(retry_at).chain(self.write_due()).min()
     }
 
-    /// Returns when the leaders' delayed entries are written, if no follower's entries trigger a write before.
+    /// Returns the deadline for writing the entries that local leaders have held back. They go to disk sooner if a
+    /// local follower's entries cause a write.
     pub(crate) fn write_due(&self) -> Option<Time> {
-        (self.delayed_bytes > 0).then_some(self.delay_until)
+        (self.delayable_entry_bytes > 0).then_some(self.write_delayed_until)
     }
 
-    /// Whether only leaders' delayable entries are staged, and a follower's entries are likely to join them.
+    /// Whether the log write may wait for entries that this core expects as a follower, so that one write covers both.
+    /// Only if all unwritten entries are from groups led here, and are marked as not urgent.
     fn may_delay_write(&self, now: Time) -> bool {
-        now < self.delay_until
-            && self.delayed_bytes == self.log.staged_bytes()
-            && self.delayed_bytes < DELAYED_BYTES_MAX
-            && self.staged_actions.iter().all(|it| matches!(it, DeferredAction::ReportDurable(..)))
+        let is_report = |it: &DeferredAction| matches!(it, DeferredAction::ReportDurable(..));
+        now < self.write_delayed_until
+            && self.delayable_entry_bytes == self.log.staged_bytes()
+            && self.delayable_entry_bytes < DELAYED_WRITE_BYTES_MAX
+            && self.staged_actions.iter().all(is_report)
     }
 
     /// Whether the log is idle: no write is queued or in flight, and no action waits for one.
@@ -257,12 +264,12 @@ impl Persistence {
             && self.issued_actions.is_empty()
     }
 
-    fn seal_idle_log(&mut self, now: Time) {
+    fn write_durability_marker_if_idle(&mut self, now: Time) {
         if self.log.in_flight() > 0 || self.log.has_staged() {
-            self.seal_at = Some(now + IDLE_SEAL_AFTER);
+            self.durability_marker_due_at = Some(now + DURABILITY_MARKER_DELAY);
             return;
         }
-        self.seal_at = None;
+        self.durability_marker_due_at = None;
         if self.log.needs_closing_batch()
             && let Some(batch) = self.log.seal_closing_batch(&mut self.scratch_writes)
         {
@@ -291,27 +298,27 @@ impl Persistence {
         }
     }
 
-    fn request_segments(&mut self, now: Time, effects: &mut Effects) {
-        self.space_reserve.segments_to_create(&mut self.log, now, &mut self.wanted_segments);
-        let requests = self.wanted_segments.drain(..).map(|segment| PrepareSegment { segment });
-        effects.prepare_segments.extend(requests);
+    fn request_new_log_segments(&mut self, now: Time, effects: &mut Effects) {
+        self.disk_reserve.segments_to_create(&mut self.log, now, &mut self.segments_to_create);
+        let requests = self.segments_to_create.drain(..).map(|segment| CreateSegment { segment });
+        effects.segments_to_create.extend(requests);
     }
 
     /// Marks the segment that the log waits for as urgent, and records the wait.
-    fn track_segment_wait(&mut self, now: Time, effects: &mut Effects) {
-        // While the disk is full, clients' writes are refused until the next segment exists. The
-        // log itself does not wait, because it has its reserve.
+    fn prioritize_awaited_segment(&mut self, now: Time, effects: &mut Effects) {
+        // On a full disk, the segment file being created is urgent: clients' writes are refused until it exists. The
+        // log would not report it as awaited, because the log can still write to its reserved space.
         let awaited =
             if self.is_full() { self.log.requested_segment() } else { self.log.awaited_segment() };
-        if awaited.is_some() && awaited != self.urgent_segment {
-            self.urgent_segment = awaited;
-            effects.urgent_segment = awaited;
+        if awaited.is_some() && awaited != self.segment_awaited_by_log {
+            self.segment_awaited_by_log = awaited;
+            effects.segment_awaited_by_log = awaited;
         }
         if self.is_full() {
-            self.segment_waits.cancel();
+            self.segment_wait_stats.cancel();
             return;
         }
-        if let Some(took) = self.segment_waits.observe(awaited.is_some(), now) {
+        if let Some(took) = self.segment_wait_stats.observe(awaited.is_some(), now) {
             tracing::warn!(
                 took_ms = took.0 / 1_000,
                 "nothing was made durable for want of a log segment: the disk is slow to make one"
@@ -321,7 +328,8 @@ impl Persistence {
 
     fn take_actions_upto(&mut self, durable: BatchNumber) -> Vec<DeferredAction> {
         let mut ready = Vec::new();
-        while let Some((_, mut releases)) = self.issued_actions.pop_front_if(|it| it.0 <= durable) {
+        let waiting = &mut self.issued_actions;
+        while let Some((_, mut releases)) = waiting.pop_front_if(|it| it.0 <= durable) {
             if ready.is_empty() {
                 ready = releases;
             } else {
@@ -331,9 +339,9 @@ impl Persistence {
         ready
     }
 
-    /// Batches and bytes issued since start, and the waits for segments.
-    pub(crate) fn write_stats(&self) -> (u64, u64, SegmentWaits) {
-        (self.batches, self.written_bytes, self.segment_waits)
+    /// Returns the log batches and bytes written since startup, and statistics on waits for new segment files.
+    pub(crate) fn write_stats(&self) -> (u64, u64, SegmentWaitStats) {
+        (self.batches, self.written_bytes, self.segment_wait_stats)
     }
 }
 

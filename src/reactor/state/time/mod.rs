@@ -5,9 +5,10 @@ use sunstar_raft::hosting::LogClock;
 
 /// A replica's clock for entry timestamps, and its schedule for wall-clock checks and key expiry.
 #[derive(Default)]
-pub(crate) struct GroupTime {
-    /// The term and the group's wall-clock offset when this leader last scheduled a check against the members' clocks.
-    pub last_date_check: Option<(Term, i64)>,
+pub(crate) struct ReplicaClockState {
+    /// The Raft term and the group's wall-clock offset at the time when this leader last scheduled a comparison of the
+    /// group's clock with its members' clocks.
+    pub last_wall_clock_check: Option<(Term, i64)>,
     /// The leader's state of expiring keys.
     pub expirer: Expirer,
     /// The clock from which the group's log entries get their timestamps.
@@ -21,10 +22,10 @@ pub(crate) struct GroupTime {
 pub(crate) struct ClientPause {
     pub until: Time,
     /// The bytes of data that the group had when `CLIENT PAUSE` began. Eviction does not go below this meanwhile.
-    pub data_bytes: u64,
+    pub data_bytes_at_start: u64,
 }
 
-impl GroupTime {
+impl ReplicaClockState {
     /// Estimates the current time on the clock for entry timestamps. For new entries a leader uses `Replica::log_time`.
     pub(crate) fn estimate_log_time(&self, now: Time) -> WallTime {
         self.log_clock.read(now)
@@ -36,27 +37,28 @@ impl GroupTime {
     }
 
     /// Whether this replica's clock for entry timestamps includes all time that passed while the group was down.
-    pub(crate) fn includes_outages(&self) -> bool {
+    pub(crate) fn clock_includes_downtime(&self) -> bool {
         self.log_clock.has_counted
     }
 
-    /// During a client pause, returns the data size below which nothing is evicted. Other nodes' writes may still evict.
-    pub(crate) fn eviction_floor(&self, now: Time) -> Option<u64> {
-        (now < self.client_pause.until).then_some(self.client_pause.data_bytes)
+    /// During `CLIENT PAUSE`, returns the data size below which no keys are evicted. Growth beyond it, from writes
+    /// through other nodes, may still cause eviction.
+    pub(crate) fn unevictable_bytes_in_pause(&self, now: Time) -> Option<u64> {
+        (now < self.client_pause.until).then_some(self.client_pause.data_bytes_at_start)
     }
 }
 
-/// A leader's schedule of the entries that let keys expire.
+/// Tracks when a leader must propose an empty entry, which advances log time so that due keys expire.
 #[derive(Debug, Default)]
 pub(crate) struct Expirer {
-    /// When the leader proposes the next expiry entry, as in `ClockTimers::expiries`; `None` if none is needed.
-    pub next_at: Option<Time>,
+    /// When the leader next proposes an entry that removes expired keys, if needed. Mirrors `ClockTimers::key_expiry_timers`.
+    pub next_proposal_at: Option<Time>,
     /// When the leader last proposed an expiry entry.
     pub proposed_at: Option<Time>,
     /// When the leader last failed to propose an expiry entry.
-    pub failed_at: Option<Time>,
+    pub proposal_failed_at: Option<Time>,
     /// Whether a read is waiting for an entry that removes an expired key.
-    pub has_waiting_read: bool,
+    pub has_read_awaiting_expiry: bool,
     /// The index of this leader's last expiry entry. No other is proposed until it is applied.
-    pub proposed_index: Index,
+    pub last_expiry_entry_index: Index,
 }

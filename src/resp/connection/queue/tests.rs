@@ -15,22 +15,22 @@ fn three_group_view() -> TopologyView {
     TopologyView { cluster: ClusterId(7), node: NodeId(1), map, leaders, nodes, stats }
 }
 
-fn new_write(key: &str, index: u64) -> Pending {
+fn new_write(key: &str, reply_position: u64) -> Pending {
     Pending {
         connection: ConnectionId(1),
-        index,
+        reply_position,
         no_reply: false,
-        shape: ReplyShape::Raw,
+        reply_shape: ReplyShape::Raw,
         command: Id::SET.command(),
         access: AccessMode::Write.on_slot(Slot::of_key(key.as_bytes())),
         database: 0,
-        batch_offset: 0,
+        command_input_offset: 0,
         start: Time(0),
     }
 }
 
-fn queue_of_writes<'a>(keys: impl IntoIterator<Item = &'a str>) -> Queue {
-    let mut queue = Queue::default();
+fn queue_of_writes<'a>(keys: impl IntoIterator<Item = &'a str>) -> CommandQueue {
+    let mut queue = CommandQueue::default();
     for (key, position) in keys.into_iter().zip(0..) {
         let (slot, plain_key) = (Slot::of_key(key.as_bytes()), Some(key.as_bytes()));
         queue.push(new_write(key, position), true, slot, plain_key, |calls| calls.push(0));
@@ -45,8 +45,8 @@ fn the_window_is_twice_the_commands_that_ran() {
     assert_eq!(queue.send_window().len(), 500);
     for (tried, stopped, window) in [(500, 480, 40), (40, 0, 80), (0, 0, 80), (80, 80, WINDOW_MIN)]
     {
-        queue.record_attempts(tried, stopped);
-        assert!(queue.end_round(&three_group_view()).is_empty());
+        queue.record_attempt_counts(tried, stopped);
+        assert!(queue.end_send_round(&three_group_view()).is_empty());
         assert_eq!(queue.send_window().len(), window, "after {stopped} of {tried} were stopped");
     }
 }
@@ -63,8 +63,11 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
     ] {
         let mut queue = queue_of_writes(["a", "b", "d", "a"]);
         queue.record_failure(&new_write("a", 0), &outcome, now);
-        let positions: Vec<_> =
-            queue.end_round(&three_group_view()).iter().map(|it| it.0.pending.index).collect();
+        let positions: Vec<_> = queue
+            .end_send_round(&three_group_view())
+            .iter()
+            .map(|it| it.0.pending.reply_position)
+            .collect();
         assert_eq!(positions, ended, "{outcome:?} at {now:?}");
         assert_eq!(queue.len(), 4 - ended.len());
     }
@@ -72,12 +75,12 @@ fn an_outage_fails_only_commands_for_its_group_or_slot() {
 
 #[test]
 fn requeued_commands_keep_the_client_order() {
-    let mut queue = Queue::default();
+    let mut queue = CommandQueue::default();
     for place in [5, 2, 9, 3] {
         let reason = QueueReason::Refused(Rejection::DiskFull);
         queue.requeue(new_write("a", place), Slot::default(), reason);
     }
-    assert!(queue.iter().map(|it| it.pending.index).eq([2, 3, 5, 9]));
+    assert!(queue.iter().map(|it| it.pending.reply_position).eq([2, 3, 5, 9]));
 }
 
 #[test]

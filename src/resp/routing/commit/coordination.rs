@@ -12,26 +12,27 @@ use crate::protocol::MemoryCharge;
 use crate::stats::CrossGroupTotals;
 
 #[derive(Debug)]
-pub(crate) struct Coordination {
+pub(crate) struct TxnContext {
     /// How long a transaction waits for a locked slot.
     pub(crate) lock_timeout: Micros,
     random: RefCell<fastrand::Rng>,
-    /// The number of lock conflicts per slot. The most contested slot is the best primary, as a primary is rarely locked.
+    /// The number of lock conflicts per slot. A transaction prefers its most contended slot as the one that decides the
+    /// commit (the primary), because that slot rarely has to be locked.
     conflicts_by_slot: RefCell<BTreeMap<Slot, u64>>,
-    /// A zero-byte handle on the memory budget, used to account for transactions run on key copies at the gateway.
-    pub(crate) empty_memory_charge: MemoryCharge,
-    /// The last non-zero fencing number that each slot has reported.
-    pub(crate) fencing_numbers: RefCell<BTreeMap<Slot, u64>>,
-    /// The microseconds from this core's monotonic time to the groups' wall time, once a group has reported that.
+    /// An empty reservation, through which transactions that run at the gateway charge key copies to the memory budget.
+    pub(crate) memory_budget_handle: MemoryCharge,
+    /// The last non-zero fencing number of each slot. A slot raises it to keep aborted transactions from committing.
+    pub(crate) last_fencing_token_by_slot: RefCell<BTreeMap<Slot, u64>>,
+    /// The offset in microseconds from this core's monotonic clock to the groups' wall clock; `None` until reported.
     clock_offset: Cell<Option<u64>>,
     /// The start time of this core's youngest transaction, in microseconds.
-    last_start_time: Cell<u64>,
-    totals: Cell<CrossGroupTotals>,
+    newest_txn_start_us: Cell<u64>,
+    cross_group_totals: Cell<CrossGroupTotals>,
     /// Whether a group has answered a multi-slot (`ACROSS`) call, which proves that the cluster version supports them.
     pub(crate) supports_multi_slot: Cell<bool>,
-    /// The rules of the last cluster version seen that lets the gateway run scripts on copies of their keys. In a new
-    /// cluster the gateway may fall back to version 1 while a planned script waits for its commit. Under those rules
-    /// the script would stop halfway, at its first newer command.
+    /// The rules under which the gateway runs scripts on copies of their keys: those of the last cluster version seen
+    /// that supports this. The current version will not do, since in a new cluster it may fall back to 1 while a script
+    /// waits for its commit. The script would then stop halfway, at its first newer command.
     pub(crate) trial_run_rules: Cell<Rules>,
     pub(crate) script_killer: ScriptKiller,
     /// Cached copies of keys, on which the gateway runs cross-group scripts; `key_cache_memory` accounts for their memory.
@@ -39,22 +40,22 @@ pub(crate) struct Coordination {
     key_cache_memory: RefCell<MemoryCharge>,
 }
 
-impl Coordination {
+impl TxnContext {
     pub(crate) fn new(
         settings: &Settings,
         view: &TopologyView,
-        empty_memory_charge: MemoryCharge,
+        memory_budget_handle: MemoryCharge,
     ) -> Self {
         let random = fastrand::Rng::with_seed(settings.seed ^ view.node.0.rotate_left(48)).into();
         Self {
             lock_timeout: settings.command_timeout,
             random,
             conflicts_by_slot: RefCell::default(),
-            empty_memory_charge,
-            fencing_numbers: RefCell::default(),
+            memory_budget_handle,
+            last_fencing_token_by_slot: RefCell::default(),
             clock_offset: Cell::default(),
-            last_start_time: Cell::default(),
-            totals: Cell::default(),
+            newest_txn_start_us: Cell::default(),
+            cross_group_totals: Cell::default(),
             supports_multi_slot: Cell::default(),
             trial_run_rules: Cell::new(Rules::NEWEST),
             script_killer: ScriptKiller::default(),
@@ -63,9 +64,9 @@ impl Coordination {
         }
     }
 
-    pub(crate) fn charge_key_cache(&self) {
+    pub(crate) fn charge_key_cache_memory(&self) {
         self.key_cache_memory
-            .replace(self.empty_memory_charge.new_charge(self.key_copy_cache.memory_bytes()));
+            .replace(self.memory_budget_handle.new_charge(self.key_copy_cache.memory_bytes()));
     }
 
     pub(crate) fn nonce(&self, now: WallTime) -> u64 {
@@ -77,30 +78,30 @@ impl Coordination {
         Some(WallTime(now.0 + self.clock_offset.get()?))
     }
 
-    /// Adjusts the clock offset: a group's clock showed `millis` at some moment between `sent` and `answered`.
+    /// Updates the estimate of the groups' clock, which showed `millis` at some moment between `sent` and `answered`.
     ///
-    /// The estimate errs towards the past. A transaction whose clock ran ahead of the groups would give its keys too
-    /// long a TTL.
-    pub(crate) fn sync_clock(&self, millis: u64, sent: Time, answered: Time) {
+    /// The estimate prefers to lag. Transactions compute expiry times from it, so running ahead would extend TTLs.
+    pub(crate) fn adjust_clock_offset(&self, millis: u64, sent: Time, answered: Time) {
         let micros = millis.saturating_mul(1_000);
         let (least, most) =
             (micros.saturating_sub(answered.0), micros.saturating_add(999).saturating_sub(sent.0));
         self.clock_offset.set(Some(self.clock_offset.get().unwrap_or(least).max(least).min(most)));
     }
 
-    /// Returns the start time of a new transaction or wait. It follows the groups' clocks, so that skew gives no node
-    /// priority.
+    /// Returns the start time of a new transaction or wait. The older one wins a conflict, so the time comes from the
+    /// groups' clocks: otherwise a node whose clock is behind would always win.
     pub(crate) fn next_start_time(&self, now: Time, wall: WallTime) -> WallTime {
-        let (date, last) = (self.cluster_time(now).unwrap_or(wall).0, self.last_start_time.get());
-        // Start times within one event-loop turn are made distinct, unless the clock was set back.
+        let (date, last) =
+            (self.cluster_time(now).unwrap_or(wall).0, self.newest_txn_start_us.get());
+        // The clock stands still during an event-loop turn, so add 1 to keep start times unique, unless it was set back.
         let start =
             if (date..date + self.lock_timeout.0).contains(&last) { last + 1 } else { date };
-        self.last_start_time.set(start);
+        self.newest_txn_start_us.set(start);
         WallTime(start)
     }
 
-    /// Chooses the primary slot, which decides a commit: that of `slots` with the most lock conflicts, or else the
-    /// first. Ties go to the lowest slot, so that transactions agree and do not lock each other's primary.
+    /// Chooses the slot that decides a commit (the primary): the one with the most lock conflicts, or else the first.
+    /// Ties go to the lowest slot, so that competing transactions choose the same one and do not lock each other's.
     pub(crate) fn most_contested_slot(&self, slots: &[Slot]) -> Slot {
         let conflicts = self.conflicts_by_slot.borrow();
         let counts = slots.iter().filter_map(|slot| Some((*slot, *conflicts.get(slot)?)));
@@ -116,16 +117,16 @@ impl Coordination {
 
     pub(crate) fn record_conflict(&self, slot: Slot) {
         *self.conflicts_by_slot.borrow_mut().entry(slot).or_default() += 1;
-        self.update_totals(|it| it.conflicts += 1);
+        self.update_cross_group_totals(|it| it.conflicts += 1);
     }
 
-    pub(crate) const fn totals(&self) -> CrossGroupTotals {
-        self.totals.get()
+    pub(crate) const fn cross_group_totals(&self) -> CrossGroupTotals {
+        self.cross_group_totals.get()
     }
 
-    pub(crate) fn update_totals(&self, change: impl FnOnce(&mut CrossGroupTotals)) {
-        let mut totals = self.totals.get();
+    pub(crate) fn update_cross_group_totals(&self, change: impl FnOnce(&mut CrossGroupTotals)) {
+        let mut totals = self.cross_group_totals.get();
         change(&mut totals);
-        self.totals.set(totals);
+        self.cross_group_totals.set(totals);
     }
 }

@@ -6,27 +6,27 @@ use sunstar_base::{GroupId, Micros, Slot, Time, WallTime};
 use sunstar_client::Rejection;
 use sunstar_kv::{ResumeContext, TrialRun, TrialRunConfig};
 use sunstar_txn::coordinator::{Buffer, Coordinator, Event, Failure as Cause, Host, Method, Start};
-use sunstar_txn::rehearsal::{Cue, SlotPayloads};
+use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{Answer, Keepers, SlotRanges, Transaction, Unfinished};
 
-use super::coordination::Coordination;
-use super::size_probes::SizeProbes;
-use crate::plan::{Step, Steps};
+use super::coordination::TxnContext;
+use super::size_probes::WriteSizeChecks;
+use crate::plan::{StepId, Steps};
 use crate::planted::{PlantedBug, is_planted};
 use crate::protocol::{
     BAD_REPLY, CallResult, ErrorClass, Failure, MemoryCharge, Refusal, Rope, SharedBytes,
-    UNANSWERED_WRITE,
+    UNANSWERED_WRITE_FAILURE,
 };
 
 /// A transaction across groups, from its first attempt until its last lock is released.
 #[derive(Debug)]
 pub(crate) struct CommitDriver {
-    coordination: Rc<Coordination>,
+    txn_context: Rc<TxnContext>,
     coordinator: Coordinator<Rope, Failure>,
-    /// The transaction's current run at the gateway on copies of its keys, with its share of the memory budget.
+    /// The gateway's current execution of the transaction on copies of its keys, and the memory reserved for that.
     trial_run: Option<(TrialRun, MemoryCharge)>,
-    /// The extra reads that check that no write is too large for cluster version 4; set once slot ranges are prepared.
-    size_probes: Option<SizeProbes>,
+    /// Extra reads that check that no write exceeds cluster version 4's limits. Set once whole slot ranges are locked.
+    size_checks: Option<WriteSizeChecks>,
     /// The total size of the responses that prepared slots have returned so far.
     reply_bytes: usize,
     /// The groups from which to choose the primary slot, whose log decides the transaction; empty if any will do.
@@ -36,28 +36,28 @@ pub(crate) struct CommitDriver {
 /// The commands and options with which a cross-group transaction is started.
 pub(crate) struct CommitRequest<'a> {
     /// The encoded transaction to commit: a prefix with its scripts' source code, and its commands.
-    pub(crate) call: (Vec<u8>, Rope),
+    pub(crate) encoded_txn: (Vec<u8>, Rope),
     /// The slots that the transaction is known to use.
     pub(crate) slots: &'a [Slot],
     /// The slot that must decide the transaction; `None` if any may.
     pub(crate) primary_slot: Option<Slot>,
-    pub(crate) method: Method,
+    pub(crate) commit_method: Method,
     pub(crate) clients: CommitClients,
 }
 
 #[derive(Debug)]
 pub(crate) enum CommitClients {
     OneClient,
-    /// The retry of one client's blocking command, which has been blocked since this time.
-    WokenClient(WallTime),
+    /// The commit retries one woken client's blocking command. Holds the time at which that client blocked.
+    BlockedClientRetry(WallTime),
     SharedCommit,
-    /// Several clients whose transactions may share no key, but all need the listed groups.
+    /// The commit combines several clients' transactions, which all use these groups but need not have keys in common.
     UnrelatedTxns(Vec<GroupId>),
 }
 
 /// The gateway services that the transaction coordinator uses while it handles one event.
 struct CoordinatorEnv<'a, 'b> {
-    shared: &'a Coordination,
+    txn_context: &'a TxnContext,
     preferred_groups: &'a [GroupId],
     steps: &'a mut Steps<'b>,
     trial_run: &'a mut Option<(TrialRun, MemoryCharge)>,
@@ -65,13 +65,13 @@ struct CoordinatorEnv<'a, 'b> {
 
 impl CommitDriver {
     pub(crate) fn begin(
-        coordination: Rc<Coordination>,
-        CommitRequest { call, slots, primary_slot, method, clients }: CommitRequest<'_>,
+        txn_context: Rc<TxnContext>,
+        CommitRequest { encoded_txn, slots, primary_slot, commit_method: method, clients }: CommitRequest<'_>,
         steps: &mut Steps<'_>,
     ) -> Self {
         let (since, is_woken) = match clients {
-            CommitClients::WokenClient(since) => (since, true),
-            _ => (coordination.next_start_time(steps.now, steps.wall_time), false),
+            CommitClients::BlockedClientRetry(since) => (since, true),
+            _ => (txn_context.next_start_time(steps.now, steps.wall_time), false),
         };
         let is_shared =
             matches!(clients, CommitClients::SharedCommit | CommitClients::UnrelatedTxns(_));
@@ -80,27 +80,31 @@ impl CommitDriver {
             if let CommitClients::UnrelatedTxns(common) = clients { common } else { Vec::new() };
         let mut trial_run = None;
         let mut host = CoordinatorEnv {
-            shared: &coordination,
+            txn_context: &txn_context,
             preferred_groups: &preferred_groups,
             steps,
             trial_run: &mut trial_run,
         };
-        let coordinator = Coordinator::begin(call, (slots, primary_slot), start, &mut host);
-        let size_probes = None;
-        Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred_groups }
+        let coordinator = Coordinator::begin(encoded_txn, (slots, primary_slot), start, &mut host);
+        let size_checks = None;
+        Self { txn_context, coordinator, trial_run, size_checks, reply_bytes: 0, preferred_groups }
     }
 
-    /// Finishes the transaction of a gateway or a client that may be gone.
-    pub(crate) fn from_abandoned(
-        coordination: Rc<Coordination>,
+    /// Creates a driver that takes over an unfinished transaction, whose gateway or client may have crashed.
+    pub(crate) fn for_abandoned_txn(
+        txn_context: Rc<TxnContext>,
         left: Unfinished,
         steps: &mut Steps<'_>,
     ) -> Self {
-        let (shared, trial_run) = (&coordination, &mut None);
-        let mut host = CoordinatorEnv { shared, preferred_groups: &[], steps, trial_run };
+        let mut host = CoordinatorEnv {
+            txn_context: &txn_context,
+            preferred_groups: &[],
+            steps,
+            trial_run: &mut None,
+        };
         let coordinator = Coordinator::take_over(left, &mut host);
-        let (trial_run, size_probes, preferred_groups) = Default::default();
-        Self { coordination, coordinator, trial_run, size_probes, reply_bytes: 0, preferred_groups }
+        let (trial_run, size_checks, preferred_groups) = Default::default();
+        Self { txn_context, coordinator, trial_run, size_checks, reply_bytes: 0, preferred_groups }
     }
 
     /// Handles the outcome of a step. Returns the transaction's reply, exactly once, when that is known.
@@ -112,30 +116,28 @@ impl CommitDriver {
     ) -> Option<CallResult> {
         let is_receipt =
             matches!(outcome.as_deref().ok().and_then(Answer::read), Some(Answer::Receipt(_)));
-        // Count prepare responses against the memory budget, unless the transaction runs on key copies at the gateway:
-        // such a run keeps no responses, and accounts for its own memory.
+        // Prepare responses are kept, so charge them to the memory budget. The exception is a transaction that the
+        // gateway runs itself on copies of the keys: it keeps no responses, and counts its own memory.
         if is_receipt && self.trial_run.is_none() {
-            outcome =
-                outcome.and_then(|receipt| steps.charge_reply(receipt, &mut self.reply_bytes));
+            outcome = outcome.and_then(|it| steps.count_reply_bytes(it, &mut self.reply_bytes));
         }
-        if let Some(probes) = &mut self.size_probes {
+        if let Some(probes) = &mut self.size_checks {
             outcome = outcome.and_then(|answer| probes.rewrite_response(slot, answer));
         } else if !steps.rules.commits_without_limits()
             && outcome.as_deref().ok().and_then(Answer::read) == Some(Answer::NeedsRuns)
         {
-            self.size_probes = Some(SizeProbes::default());
+            self.size_checks = Some(WriteSizeChecks::default());
         }
-        let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
-        let mut host = CoordinatorEnv { shared, preferred_groups, steps, trial_run };
-        let result = self.coordinator.take(slot, outcome.map_err(failure_to_cause), &mut host);
+        let Self { txn_context, preferred_groups, trial_run, .. } = self;
+        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, trial_run };
+        let result = self.coordinator.take(slot, outcome.map_err(failure_to_txn_error), &mut host);
         self.trial_run.take_if(|_| !self.coordinator.needs_rehearsal());
         let result = result?;
         let trial_run = self.trial_run.take().filter(|_| result.is_ok());
-        let (killer, events) = (&self.coordination.script_killer, &mut steps.script_events);
+        let (killer, events) = (&self.txn_context.script_killer, &mut steps.script_events);
         let own = trial_run.and_then(|(it, _)| killer.take_reply(it, steps.now, events));
-        Some(own.map_or(result.map_err(cause_to_failure), |own| {
-            own.map(Into::into).map_err(Failure::from_error)
-        }))
+        let own = own.map(|it| it.map(Into::into).map_err(Failure::from_error));
+        Some(own.unwrap_or(result.map_err(txn_error_to_failure)))
     }
 
     pub(crate) fn check_invariants(&self) {
@@ -143,9 +145,9 @@ impl CommitDriver {
     }
 
     /// Releases the transaction's locks if it needs a group that now seems down.
-    pub(crate) fn handle_outages(&mut self, steps: &mut Steps<'_>) {
-        let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
-        let mut host = CoordinatorEnv { shared, preferred_groups, steps, trial_run };
+    pub(crate) fn release_locks_if_group_down(&mut self, steps: &mut Steps<'_>) {
+        let Self { txn_context, preferred_groups, trial_run, .. } = self;
+        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, trial_run };
         self.coordinator.review_outages(&mut host);
     }
 
@@ -155,14 +157,14 @@ impl CommitDriver {
     }
 
     /// Whether the transaction is in its first attempt, and has had to wait for nothing.
-    pub(crate) const fn has_never_waited(&self) -> bool {
+    pub(crate) const fn is_unblocked_first_attempt(&self) -> bool {
         self.coordinator.is_prompt()
     }
 
-    /// Ends the transaction without an effect, unless its commit was sent. Returns whether it has.
+    /// Aborts the transaction, unless its commit request was already sent. Returns whether it was aborted.
     pub(crate) fn maybe_abandon(&mut self, steps: &mut Steps<'_>) -> bool {
-        let Self { coordination: shared, preferred_groups, trial_run, .. } = self;
-        let mut host = CoordinatorEnv { shared, preferred_groups, steps, trial_run };
+        let Self { txn_context, preferred_groups, trial_run, .. } = self;
+        let mut host = CoordinatorEnv { txn_context, preferred_groups, steps, trial_run };
         self.coordinator.maybe_abandon(&mut host)
     }
 
@@ -176,8 +178,8 @@ impl CommitDriver {
         self.coordinator.is_yielding()
     }
 
-    /// Replaces the transaction's call after more clients have joined.
-    pub(crate) fn replace_call(&mut self, call: (Vec<u8>, Rope), slots: &[Slot]) {
+    /// Replaces the encoded commands to commit, after more clients' transactions were added to this batch.
+    pub(crate) fn replace_encoded_txn(&mut self, call: (Vec<u8>, Rope), slots: &[Slot]) {
         self.coordinator.extend(call, slots);
     }
 
@@ -191,8 +193,8 @@ impl CommitDriver {
     }
 }
 
-fn failure_to_cause(failure: Failure) -> Cause<Failure> {
-    if failure == UNANSWERED_WRITE {
+fn failure_to_txn_error(failure: Failure) -> Cause<Failure> {
+    if failure == UNANSWERED_WRITE_FAILURE {
         Cause::Uncertain(failure)
     } else if failure.is_unknown_call() || failure.code() == ErrorClass::Malformed {
         Cause::TooOld
@@ -201,13 +203,13 @@ fn failure_to_cause(failure: Failure) -> Cause<Failure> {
     }
 }
 
-fn cause_to_failure(cause: Cause<Failure>) -> Failure {
+fn txn_error_to_failure(cause: Cause<Failure>) -> Failure {
     match cause {
         Cause::Refused(failure) | Cause::Uncertain(failure) => failure,
         Cause::TooOld => Refusal::NoTxnSupport.into(),
         Cause::Unreadable => BAD_REPLY,
         Cause::Held => Refusal::LockTimeout.into(),
-        Cause::Endless => Refusal::TooManyRounds.into(),
+        Cause::Endless => Refusal::TooManyTxnRetries.into(),
         Cause::Unshared => Refusal::BatchFailed.into(),
         Cause::TimedOut => Failure::Rejected(Rejection::TimedOut),
     }
@@ -219,40 +221,40 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn patience(&self) -> Micros {
-        self.shared.lock_timeout
+        self.txn_context.lock_timeout
     }
 
     fn nonce(&mut self) -> u64 {
-        self.shared.nonce(self.steps.wall_time)
+        self.txn_context.nonce(self.steps.wall_time)
     }
 
     fn choose_home(&self, slots: &[Slot]) -> Slot {
-        let is_preferred =
-            |slot: &Slot| self.preferred_groups.contains(&self.steps.view.group_of(*slot));
+        let topology = self.steps.topology;
+        let is_preferred = |slot: &Slot| self.preferred_groups.contains(&topology.group_of(*slot));
         let fit: Vec<_> = slots.iter().copied().filter(is_preferred).collect();
         let is_free = fit.is_empty() || is_planted(PlantedBug::PrimaryOfStranger);
-        self.shared.most_contested_slot(if is_free { slots } else { &fit })
+        self.txn_context.most_contested_slot(if is_free { slots } else { &fit })
     }
 
     fn pause(&mut self, longest: Micros) -> Micros {
-        self.shared.random_backoff(longest)
+        self.txn_context.random_backoff(longest)
     }
 
     fn send(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after(pause, Step { slot, tag: 0 }, call, false);
+        self.steps.send_after_delay(pause, StepId { slot, tag: 0 }, call, false);
     }
 
     fn read(&mut self, pause: Micros, slot: Slot, call: Rope) {
-        self.steps.send_after(pause, Step { slot, tag: 0 }, call, true);
+        self.steps.send_after_delay(pause, StepId { slot, tag: 0 }, call, true);
     }
 
     fn range_starts(&self) -> Vec<Slot> {
-        let ranges = self.steps.view.map.ranges();
+        let ranges = self.steps.topology.map.ranges();
         ranges.into_iter().filter_map(|(first, ..)| Slot::new(first)).collect()
     }
 
-    fn draft(&mut self, call: &Rope, keepers: Option<&Keepers>) -> Option<SlotPayloads> {
-        call.with_bytes(|call| sunstar_kv::predict_requests(call, keepers))
+    fn draft(&mut self, call: &Rope, keepers: Option<&Keepers>) -> Option<MessagesBySlot> {
+        call.with_bytes(|call| sunstar_kv::predict_per_slot_requests(call, keepers))
     }
 
     fn prepares_groups(&self) -> bool {
@@ -267,24 +269,25 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
             slot_ranges: ranges.cloned(),
             string_bytes_max: bulk_len_max,
             call_bytes_max,
-            rules: self.shared.trial_run_rules.get(),
-            cache: self.shared.key_copy_cache.clone(),
+            rules: self.txn_context.trial_run_rules.get(),
+            cache: self.txn_context.key_copy_cache.clone(),
         };
         let trial = TrialRun::new(call.with_bytes(<[u8]>::to_vec), setting);
         *self.trial_run = Some((trial, MemoryCharge::default()));
     }
 
-    fn rehearse(&mut self, receipts: SlotPayloads, has_locks: bool) -> Cue {
+    fn rehearse(&mut self, receipts: MessagesBySlot, txn_holds_locks: bool) -> Cue {
         let (trial, charge) = self.trial_run.as_mut().expect("it has begun");
-        let &mut Steps { now, free_budget: free_bytes, .. } = self.steps;
-        if self.shared.script_killer.maybe_kill(trial, now) {
+        let &mut Steps { now, free_memory_bytes, .. } = self.steps;
+        if self.txn_context.script_killer.maybe_kill(trial, now) {
             return Cue::Done;
         }
-        let next = trial.resume(receipts, ResumeContext { now, has_locks, free_bytes });
-        *charge = self.shared.empty_memory_charge.new_charge(trial.memory_bytes());
-        self.shared.charge_key_cache();
+        let next =
+            trial.resume(receipts, ResumeContext { now, txn_holds_locks, free_memory_bytes });
+        *charge = self.txn_context.memory_budget_handle.new_charge(trial.memory_bytes());
+        self.txn_context.charge_key_cache_memory();
         if matches!(next, Cue::Done) {
-            self.shared.update_totals(|it| it.reads += 1);
+            self.txn_context.update_cross_group_totals(|it| it.reads += 1);
         }
         next
     }
@@ -294,51 +297,55 @@ impl Host<Rope> for CoordinatorEnv<'_, '_> {
     }
 
     fn receipts_max(&self) -> Option<usize> {
-        // A third of `call_bytes_max` is about 1 MiB. The simulator lowers `call_bytes_max`, so that small replies
-        // exercise the code for large ones.
-        self.steps.rules.has_rehearsals().then_some(self.steps.call_bytes_max / 3)
+        // This limit is normally about 1 MiB. It is derived from `call_bytes_max` because the simulator lowers that, so
+        // that small replies exercise the code for large ones.
+        let Steps { rules, call_bytes_max, .. } = *self.steps;
+        rules.has_rehearsals().then_some(call_bytes_max / 3)
     }
 
-    fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
-        let Some((trial, _)) = self.trial_run.as_mut() else { return SlotPayloads::default() };
+    fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
+        let Some((trial, _)) = self.trial_run.as_mut() else { return MessagesBySlot::default() };
         trial.release_key_copies(has_committed)
     }
 
     fn seems_down(&self, slot: Slot) -> bool {
-        self.steps.outages.is_slot_down(self.steps.view, slot)
+        self.steps.group_outages.is_slot_down(self.steps.topology, slot)
     }
 
     fn meets_locks_by_chance(&self) -> bool {
-        // `preferred_groups` is set only for a batch of unrelated transactions, whose lock conflicts are coincidental.
+        // True for a batch of unrelated transactions, since only such a batch has `preferred_groups`.
         !self.preferred_groups.is_empty()
     }
 
     fn has_outages(&self) -> bool {
-        !self.steps.outages.is_empty()
+        !self.steps.group_outages.is_empty()
     }
 
     fn group_of(&self, slot: Slot) -> u32 {
-        self.steps.view.group_of(slot).0
+        self.steps.topology.group_of(slot).0
     }
 
     fn date(&self) -> u64 {
-        self.shared.cluster_time(self.steps.now).map_or(0, |date| date.0 / 1_000)
+        self.txn_context.cluster_time(self.steps.now).map_or(0, |date| date.0 / 1_000)
     }
 
     fn fence_of(&self, slot: Slot) -> u64 {
-        self.shared.fencing_numbers.borrow().get(&slot).copied().unwrap_or(0)
+        self.txn_context.last_fencing_token_by_slot.borrow().get(&slot).copied().unwrap_or(0)
     }
 
     fn note(&mut self, event: Event) {
-        let fencing_numbers = &self.shared.fencing_numbers;
+        let context = self.txn_context;
+        let fencing_numbers = &context.last_fencing_token_by_slot;
         match event {
-            Event::Committed => self.shared.update_totals(|it| it.committed += 1),
-            Event::Aborted => self.shared.update_totals(|it| it.conflicts += 1),
-            Event::Dated(millis, sent) => self.shared.sync_clock(millis, sent, self.steps.now),
-            Event::Met(slot) => self.shared.record_conflict(slot),
+            Event::Committed => context.update_cross_group_totals(|it| it.committed += 1),
+            Event::Aborted => context.update_cross_group_totals(|it| it.conflicts += 1),
+            Event::Dated(millis, sent) => context.adjust_clock_offset(millis, sent, self.now()),
+            Event::Met(slot) => context.record_conflict(slot),
             Event::Fenced(slot, 0) => _ = fencing_numbers.borrow_mut().remove(&slot),
             Event::Fenced(slot, fence) => _ = fencing_numbers.borrow_mut().insert(slot, fence),
-            Event::Resolved => self.shared.update_totals(|it| it.resolved_abandoned += 1),
+            Event::Resolved => {
+                context.update_cross_group_totals(|it| it.abandoned_txns_resolved += 1);
+            }
         }
     }
 }
@@ -355,7 +362,7 @@ impl Buffer for Rope {
     }
 
     fn add_bytes(&mut self, bytes: &[u8]) {
-        self.tail().extend_from_slice(bytes);
+        self.tail_buffer().extend_from_slice(bytes);
     }
 
     fn add_piece(&mut self, piece: &SharedBytes) {

@@ -20,70 +20,81 @@ use std::rc::Rc;
 
 use sunstar_base::collections::{Map, Set};
 use sunstar_base::{ConnectionId, Slot, Time};
-use sunstar_kv::{KeyLock, LockMode, collect_declared_locks};
+use sunstar_kv::{KeyLock, LockMode, add_locks_for_declared_keys};
 use sunstar_txn::coordinator::Method;
 
-use super::batch::{BatchMember, Resource, SharedBatch, TxnBatch};
-use super::pool::CommitPool;
+use super::batch::{BatchMember, KeyOrPipeline, TxnBatch, TxnBatchHandle};
+use super::pool::TxnBatchPool;
 use crate::connection::Pending;
 use crate::context::Context;
-use crate::plan::Request;
+use crate::plan::StepRequest;
 use crate::planted::{PlantedBug, is_planted};
-use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE};
+use crate::protocol::{CallResult, Failure, Refusal, UNANSWERED_WRITE_FAILURE};
 
 /// The maximum number of transactions that the gateway runs on copies of their keys at once (trial runs). Each has a
 /// stack, and may have a Lua interpreter.
 const TRIAL_RUNS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct CommitMerger {
+pub(crate) struct TxnCommitBatcher {
     /// The cross-group transactions that are not batched into a commit yet, oldest first.
     unbatched_txns: Vec<BatchMember>,
-    /// The batched commit in flight that uses each key or client pipeline.
-    batch_by_resource: Map<Resource, SharedBatch>,
-    /// The keys and pipelines still locked by batched commits that are already decided, each with its count of batches.
-    releasing_resources: Map<Resource, usize>,
-    pool: CommitPool,
-    /// The connections with batches that are suspended for an outage, each with the number of those batches.
-    suspended_clients: Map<ConnectionId, usize>,
-    /// The number of unsuspended batches in flight that the gateway may have to run on copies of their keys.
+    /// Maps each key, and each client's pipeline, to the batch of transactions being committed that uses it.
+    batch_by_key_or_pipeline: Map<KeyOrPipeline, TxnBatchHandle>,
+    /// For each key or pipeline, how many batches have committed or aborted but not yet released their lock on it.
+    locks_of_decided_commits: Map<KeyOrPipeline, usize>,
+    batch_pool: TxnBatchPool,
+    /// For each connection, how many of its transaction batches are paused because a group is down.
+    suspended_batches_by_client: Map<ConnectionId, usize>,
+    /// How many transaction batches in flight may need a trial run, in which the gateway executes them on copies of
+    /// their keys. Suspended batches do not count.
     trial_run_count: usize,
-    /// Whether a transaction was added, or a batch became overdue, since `take_batches` last looked at `unbatched_txns`.
-    has_changed: bool,
-    pub(crate) events: Rc<CommitEvents>,
+    /// Whether `take_batches` must look at `unbatched_txns` again: one was added, or a running batch is taking too long.
+    has_new_or_overdue_txns: bool,
+    pub(crate) commit_events: Rc<CommitProgressEvents>,
 }
 
-/// Progress reports from batched commits in flight, such as decisions and stalls, for the `CommitMerger` to handle.
+/// Progress reports from batched commits in flight, such as decisions and stalls, for the `TxnCommitBatcher` to handle.
 #[derive(Debug, Default)]
-pub(crate) struct CommitEvents {
+pub(crate) struct CommitProgressEvents {
     pub(crate) decided_batches: RefCell<Vec<(TxnBatch, CallResult)>>,
     /// The batched commits that hold just one transaction, and wait for a group that seems down.
-    pub(crate) stalled_batches: RefCell<Vec<SharedBatch>>,
-    /// The keys and client pipelines that are free again, because their batched commit has released its last lock.
-    pub(crate) released_resources: RefCell<Vec<Resource>>,
-    /// Whether a shared commit in flight accepts more transactions again, or no longer delays unrelated ones.
+    pub(crate) stalled_batches: RefCell<Vec<TxnBatchHandle>>,
+    /// The keys and client pipelines whose next transactions may start, as their last commit has released its locks.
+    pub(crate) unlocked_keys_and_pipelines: RefCell<Vec<KeyOrPipeline>>,
+    /// Set when a batch being committed has reopened to new transactions, or has stopped delaying unrelated ones.
     pub(crate) has_open_batch: Cell<bool>,
 }
 
-impl CommitMerger {
-    pub(crate) fn add(&mut self, cx: &Context, job_id: u64, request: Request, pending: Pending) {
-        let Request { step, call, merge_info, .. } = request;
-        let work = merge_info.expect("the caller has looked");
+impl TxnCommitBatcher {
+    pub(crate) fn add(
+        &mut self,
+        cx: &Context,
+        job_id: u64,
+        request: StepRequest,
+        pending_command: Pending,
+    ) {
+        let StepRequest { step_id, call, batching_info, .. } = request;
+        let work = batching_info.expect("the caller has looked");
         let mut keys = Vec::with_capacity(work.slots.len());
-        // Treat a script that runs at the gateway as using its whole slots, because scripts on one slot usually share
-        // undeclared keys and would conflict. A script that runs in its group just waits for the locks.
-        let has_declared_locks = call.with_bytes(|call| collect_declared_locks(call, &mut keys));
-        if !has_declared_locks && work.method != Method::Delegated {
-            keys.extend(work.slots.iter().map(|&slot| KeyLock::of_slot(slot, LockMode::Exclusive)));
+        // Assume that a script run at the gateway uses every key of its slots: scripts on one slot often share
+        // undeclared keys, and would conflict. A script run inside its group just waits for the locks.
+        let has_declared_locks =
+            call.with_bytes(|call| add_locks_for_declared_keys(call, &mut keys));
+        if !has_declared_locks && work.commit_method != Method::Delegated {
+            let whole_slot = |&slot| KeyLock::of_whole_slot(slot, LockMode::Exclusive);
+            keys.extend(work.slots.iter().map(whole_slot));
         }
-        let keys = keys.into_iter().map(|key| Resource::Key(key.exclusive()));
-        let pipeline = work.is_pipelined.then_some(Resource::Pipeline(pending.connection));
-        let resources = keys.chain(pipeline).collect();
-        let may_pool = work.method == Method::Drafted
+        let keys = keys.into_iter().map(|key| KeyOrPipeline::Key(key.exclusive()));
+        let pipeline =
+            work.is_pipelined.then_some(KeyOrPipeline::ClientPipeline(pending_command.connection));
+        let used_keys_and_pipelines = keys.chain(pipeline).collect();
+        let may_pool = work.commit_method == Method::Drafted
             && work.primary_slot.is_none()
             && !work.slots.iter().any(|&slot| cx.slot_seems_down(slot));
         let groups = (may_pool && cx.rules.prepares_groups()).then(|| {
-            let mut groups: Vec<_> = work.slots.iter().map(|&it| cx.view.group_of(it)).collect();
+            let mut groups: Vec<_> =
+                work.slots.iter().map(|&it| cx.topology.group_of(it)).collect();
             groups.sort_unstable();
             groups.dedup();
             groups
@@ -91,48 +102,51 @@ impl CommitMerger {
         self.unbatched_txns.push(BatchMember {
             queued_at: cx.now,
             job_id,
-            step,
-            pending,
-            call,
+            step_id,
+            pending_command,
+            encoded_txn: call,
             batching_info: work,
-            resources,
+            used_keys_and_pipelines,
             groups,
             has_key_conflict: false,
             members_max: usize::MAX,
         });
-        self.has_changed = true;
+        self.has_new_or_overdue_txns = true;
     }
 
-    /// Whether a script on one of these slots has just been committed across groups, and still has its locks.
+    /// Whether a cross-group script that used one of `slots` has committed but not yet released its locks.
     pub(crate) fn is_releasing_locks(&self, slots: &[Slot]) -> bool {
-        let resource = |&slot| Resource::Key(KeyLock::of_slot(slot, LockMode::Exclusive));
-        !self.releasing_resources.is_empty()
-            && slots.iter().any(|slot| self.releasing_resources.contains_key(&resource(slot)))
+        let resource =
+            |&slot| KeyOrPipeline::Key(KeyLock::of_whole_slot(slot, LockMode::Exclusive));
+        !self.locks_of_decided_commits.is_empty()
+            && slots.iter().any(|slot| self.locks_of_decided_commits.contains_key(&resource(slot)))
     }
 
     #[inline]
     pub(crate) fn needs_batching(&self) -> bool {
-        self.has_changed
-            || !(self.batch_by_resource.is_empty() && self.suspended_clients.is_empty())
-                && self.events.has_batch_events()
-            || !self.releasing_resources.is_empty()
-                && !self.events.released_resources.borrow().is_empty()
+        self.has_new_or_overdue_txns
+            || !(self.batch_by_key_or_pipeline.is_empty()
+                && self.suspended_batches_by_client.is_empty())
+                && self.commit_events.has_batch_events()
+            || !self.locks_of_decided_commits.is_empty()
+                && !self.commit_events.unlocked_keys_and_pipelines.borrow().is_empty()
     }
 
-    /// Frees the keys of a stalled single-transaction batch for other connections, unless the batch has ended.
+    /// Lets other connections use the keys of a stalled batch, if it has just one transaction and has not ended.
     pub(crate) fn suspend(&mut self, batch: &mut TxnBatch) {
         let ([member], false) = (&mut batch.members[..], batch.is_suspended) else { return };
-        for resource in member.resources.drain(..) {
-            self.batch_by_resource.remove(&resource);
+        for resource in member.used_keys_and_pipelines.drain(..) {
+            self.batch_by_key_or_pipeline.remove(&resource);
         }
-        *self.suspended_clients.entry(member.pending.connection).or_default() += 1;
+        *self.suspended_batches_by_client.entry(member.pending_command.connection).or_default() +=
+            1;
         self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
         batch.is_suspended = true;
     }
 
-    /// Frees the keys of a decided batch, and returns its members with their outcomes. Its commit messages (`RUN`) are
-    /// sent, and the next batch's prepares follow them on the same channels. Reads may overtake them, so a trial run at
-    /// the gateway waits until the commits are answered.
+    /// Frees the keys of a batch whose commit is decided, and returns its transactions with their outcomes. The next
+    /// batch may prepare at once, since its requests follow this batch's commit messages (`RUN`) on the same channels.
+    /// Reads may overtake those, so a transaction that runs at the gateway waits until they are answered.
     ///
     /// If the batch has timed out, the transactions queued behind it would too. They fail now if they have waited for
     /// half a timeout.
@@ -142,24 +156,25 @@ impl CommitMerger {
         batch: TxnBatch,
         outcome: CallResult,
     ) -> Vec<(BatchMember, CallResult)> {
-        self.pool.record_decision(cx.now, &batch);
-        let suspended = batch.is_suspended.then(|| batch.members[0].pending.connection);
+        self.batch_pool.adapt_to_commit_duration(cx.now, &batch);
+        let suspended = batch.is_suspended.then(|| batch.members[0].pending_command.connection);
         if let Some(connection) = suspended {
-            let count = self.suspended_clients.remove(&connection).expect("it was set aside");
-            self.suspended_clients.extend((count > 1).then_some((connection, count - 1)));
+            let count =
+                self.suspended_batches_by_client.remove(&connection).expect("it was set aside");
+            self.suspended_batches_by_client.extend((count > 1).then_some((connection, count - 1)));
         } else {
             self.trial_run_count -= usize::from(batch.commit_method.may_rehearse());
         }
-        for resource in batch.resources() {
-            self.batch_by_resource.remove(&resource);
-            *self.releasing_resources.entry(resource).or_default() += 1;
+        for resource in batch.used_keys_and_pipelines() {
+            self.batch_by_key_or_pipeline.remove(&resource);
+            *self.locks_of_decided_commits.entry(resource).or_default() += 1;
         }
         let mut timed_out = Vec::new();
-        if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE) {
-            let stuck: Set<_> = batch.resources().collect();
+        if outcome.as_ref().is_err_and(|it| it.is_outage() || *it == UNANSWERED_WRITE_FAILURE) {
+            let stuck: Set<_> = batch.used_keys_and_pipelines().collect();
             let has_timed_out = |it: &mut BatchMember| {
-                let is_behind = suspended == Some(it.pending.connection)
-                    || it.resources.iter().any(|resource| stuck.contains(resource));
+                let is_behind = suspended == Some(it.pending_command.connection)
+                    || it.used_keys_and_pipelines.iter().any(|resource| stuck.contains(resource));
                 cx.now.since(it.queued_at).0 >= cx.settings.command_timeout.0 / 2 && is_behind
             };
             let expired = self.unbatched_txns.extract_if(.., has_timed_out);
@@ -169,63 +184,63 @@ impl CommitMerger {
         outcomes.rotate_left(usize::from(is_planted(PlantedBug::MergedRepliesSwapped)));
         let mut members: Vec<_> = batch.members.into_iter().zip(outcomes).collect();
         if matches!(members[0].1, Err(Failure::Refused(Refusal::BatchFailed))) {
-            self.requeue_pipelined(&mut members);
+            self.requeue_failed_pipeline_txns(&mut members);
         }
         members.extend(timed_out);
         members
     }
 
-    /// Requeues the transactions of a failed batch whose pipelines must stay ordered. They are retried in batches of 1,
-    /// 1, 2, 4 and so on, so that one which must run alone does not force a separate commit on all others.
-    fn requeue_pipelined(&mut self, members: &mut Vec<(BatchMember, CallResult)>) {
+    /// After a shared commit fails, requeues the transactions that must stay in pipeline order. They retry in batches
+    /// of 1, 1, 2, 4 and so on, which isolates one that must run alone while the rest still share commits.
+    fn requeue_failed_pipeline_txns(&mut self, members: &mut Vec<(BatchMember, CallResult)>) {
         let mut counts = Map::<_, usize>::default();
         for member in members.iter().map(|it| &it.0).chain(&self.unbatched_txns) {
-            *counts.entry(member.pending.connection).or_default() += 1;
+            *counts.entry(member.pending_command.connection).or_default() += 1;
         }
-        let ordered = members.extract_if(.., |(it, _)| counts[&it.pending.connection] > 1);
+        let ordered = members.extract_if(.., |(it, _)| counts[&it.pending_command.connection] > 1);
         let sizes = (0_usize..).map(|at| 1 << at.max(1).ilog2());
         let limit = |((it, _), members_max)| BatchMember { members_max, groups: None, ..it };
         self.unbatched_txns.splice(..0, ordered.zip(sizes).map(limit));
     }
 
-    /// Batches the queued transactions that can start, and returns the new batches. None overtakes one that still waits.
-    pub(crate) fn take_batches(&mut self, now: Time) -> Vec<SharedBatch> {
-        self.has_changed = false;
-        self.events.has_open_batch.set(false);
-        for resource in self.events.released_resources.take() {
-            let count = self.releasing_resources.remove(&resource).expect("its batch has ended");
-            self.releasing_resources.extend((count > 1).then_some((resource, count - 1)));
+    /// Groups the queued transactions that can start into new batches. None overtakes a transaction that must still wait.
+    pub(crate) fn take_batches(&mut self, now: Time) -> Vec<TxnBatchHandle> {
+        self.has_new_or_overdue_txns = false;
+        self.commit_events.has_open_batch.set(false);
+        for resource in self.commit_events.unlocked_keys_and_pipelines.take() {
+            let count =
+                self.locks_of_decided_commits.remove(&resource).expect("its batch has ended");
+            self.locks_of_decided_commits.extend((count > 1).then_some((resource, count - 1)));
         }
         let (mut batches, mut wanted) = (Vec::new(), Set::default());
-        self.pool.begin_batching();
+        self.batch_pool.count_in_flight_batches();
         for mut member in std::mem::take(&mut self.unbatched_txns) {
-            let suspended = &self.suspended_clients;
-            if !suspended.is_empty() && suspended.contains_key(&member.pending.connection) {
+            let suspended = &self.suspended_batches_by_client;
+            if !suspended.is_empty() && suspended.contains_key(&member.pending_command.connection) {
                 self.unbatched_txns.push(member);
                 continue;
             }
-            let needs = &member.resources;
+            let needs = &member.used_keys_and_pipelines;
             member.has_key_conflict =
                 member.has_key_conflict || self.has_key_conflict(needs, &wanted);
-            let mut shared =
-                needs.iter().filter_map(|resource| self.batch_by_resource.get(resource));
+            let mut shared = needs.iter().filter_map(|it| self.batch_by_key_or_pipeline.get(it));
             let found = shared.next().cloned();
-            let fits = |batch: &SharedBatch| {
+            let fits = |batch: &TxnBatchHandle| {
                 batch.borrow().accepts_member(&member)
                     && shared.all(|other| Rc::ptr_eq(other, batch))
             };
-            let may_rehearse = member.batching_info.method.may_rehearse();
+            let may_rehearse = member.batching_info.commit_method.may_rehearse();
+            let is_locked = |it: &KeyOrPipeline| self.locks_of_decided_commits.contains_key(it);
             let is_early = may_rehearse && self.trial_run_count >= TRIAL_RUNS_MAX
-                || member.batching_info.method == Method::Rehearsed
-                    && needs.iter().any(|resource| self.releasing_resources.contains_key(resource));
+                || member.batching_info.commit_method == Method::Rehearsed
+                    && needs.iter().any(is_locked);
             if found.as_ref().is_none_or(fits)
                 && !is_early
                 && !needs.iter().any(|resource| wanted.contains(resource))
                 && let Some(batch) = found.or_else(|| self.find_batch(now, &member))
             {
                 batches.extend(batch.borrow().members.is_empty().then(|| batch.clone()));
-                self.batch_by_resource
-                    .extend(needs.iter().map(|&resource| (resource, batch.clone())));
+                self.batch_by_key_or_pipeline.extend(needs.iter().map(|&it| (it, batch.clone())));
                 let mut batch = batch.borrow_mut();
                 self.trial_run_count +=
                     usize::from(may_rehearse && !batch.commit_method.may_rehearse());
@@ -239,33 +254,33 @@ impl CommitMerger {
     }
 
     /// Whether a batched commit uses one of the keys in `needs`, or an older transaction waits for one.
-    fn has_key_conflict(&self, needs: &[Resource], wanted: &Set<Resource>) -> bool {
-        let mut keys = needs.iter().filter(|resource| matches!(resource, Resource::Key(_)));
-        keys.any(|key| self.batch_by_resource.contains_key(key) || wanted.contains(key))
+    fn has_key_conflict(&self, needs: &[KeyOrPipeline], wanted: &Set<KeyOrPipeline>) -> bool {
+        let mut keys = needs.iter().filter(|resource| matches!(resource, KeyOrPipeline::Key(_)));
+        keys.any(|key| self.batch_by_key_or_pipeline.contains_key(key) || wanted.contains(key))
     }
 
     /// Returns an existing or new batch for a transaction that shares no key with any batch; `None` if it must wait.
-    fn find_batch(&mut self, now: Time, member: &BatchMember) -> Option<SharedBatch> {
+    fn find_batch(&mut self, now: Time, member: &BatchMember) -> Option<TxnBatchHandle> {
         match &member.groups {
-            Some(groups) => self.pool.find_batch(now, member, groups),
+            Some(groups) => self.batch_pool.find_batch(now, member, groups),
             None => Some(TxnBatch::open(None)),
         }
     }
 
-    /// When [`Self::mark_overdue_batches`] is due.
+    /// Returns when to call [`Self::mark_overdue_batches`] next, to flag commits that take unusually long.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.pool.deadline()
+        self.batch_pool.deadline()
     }
 
-    /// Marks the batches of unrelated transactions that are overdue, and returns whether there are any.
+    /// Marks the batches (of transactions without common keys) whose commit takes too long. Returns whether it found any.
     pub(crate) fn mark_overdue_batches(&mut self, now: Time) -> bool {
-        let has_late = self.pool.mark_overdue_batches(now);
-        self.has_changed |= has_late;
+        let has_late = self.batch_pool.mark_overdue_batches(now);
+        self.has_new_or_overdue_txns |= has_late;
         has_late
     }
 }
 
-impl CommitEvents {
+impl CommitProgressEvents {
     fn has_batch_events(&self) -> bool {
         self.has_open_batch.get()
             || !self.decided_batches.borrow().is_empty()

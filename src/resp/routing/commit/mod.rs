@@ -8,7 +8,7 @@ mod pool;
 mod script_killer;
 mod size_probes;
 
-pub(super) use batch::{JoinPolicy, Resource, SharedBatch};
-pub(super) use coordination::Coordination;
+pub(super) use batch::{BatchAdmission, KeyOrPipeline, TxnBatchHandle};
+pub(super) use coordination::TxnContext;
 pub(super) use driver::{CommitClients, CommitDriver, CommitRequest};
-pub(super) use merger::{CommitEvents, CommitMerger};
+pub(super) use merger::{CommitProgressEvents, TxnCommitBatcher};

@@ -16,28 +16,29 @@ use sunstar_base::collections::Map;
 use sunstar_base::{GroupId, Micros, Time};
 use sunstar_txn::coordinator::Method;
 
-use super::batch::{BatchMember, PooledBatchState, SharedBatch, TxnBatch};
+use super::batch::{BatchMember, PooledBatchState, TxnBatch, TxnBatchHandle};
 
-/// The maximum weight (about its number of keys) of a batch of unrelated transactions. Heavier batches save little more.
-const POOLED_WEIGHT_MAX: usize = 256;
+/// The most keys, roughly, in a batch of unrelated transactions that commit together. Larger ones gain little.
+const POOLED_BATCH_WEIGHT_MAX: usize = 256;
 
-/// The mean number of batched commits in flight per group above which a new transaction on those groups waits. Full or
-/// delayed batches do not count.
+/// A new transaction waits while its groups average more than this many batched commits in flight. Batches that are
+/// full or delayed do not count.
 const BATCHES_PER_GROUP_MAX: usize = 1;
 
-/// A batch is overdue after this time, plus `OVERDUE_FACTOR` times the mean batch duration.
-const OVERDUE_BASE_TIME: Micros = Micros::from_millis(200);
-const OVERDUE_FACTOR: u64 = 4;
+/// A batch is overdue after this time, plus `BATCH_OVERDUE_FACTOR` times the mean batch duration.
+const BATCH_OVERDUE_BASE_DELAY: Micros = Micros::from_millis(200);
+const BATCH_OVERDUE_FACTOR: u64 = 4;
 
 /// The cap on one batch's duration in the moving average, so that an outage cannot inflate the average.
-const DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
+const BATCH_DURATION_SAMPLE_MAX: Micros = Micros::from_millis(500);
 
 #[derive(Debug)]
-pub(super) struct CommitPool {
-    /// The batched commits that are not overdue, oldest first. Any decided since `begin_batching` has no `pool_state`.
-    batches: VecDeque<SharedBatch>,
-    /// For each group, the unstarted batch whose transactions all need that group.
-    unstarted: Map<GroupId, SharedBatch>,
+pub(super) struct TxnBatchPool {
+    /// The batches being committed, oldest first, except those that take unusually long. A decided batch loses its
+    /// `pool_state`, and stays here until the next `count_in_flight_batches`.
+    batches: VecDeque<TxnBatchHandle>,
+    /// For each group, a batch that has not begun to commit and in which every transaction uses that group.
+    unstarted: Map<GroupId, TxnBatchHandle>,
     /// For each group, the number of its batches that count against `BATCHES_PER_GROUP_MAX`.
     in_flight: Map<GroupId, usize>,
     batch_weight_max: usize,
@@ -45,16 +46,17 @@ pub(super) struct CommitPool {
     mean_duration: Micros,
 }
 
-impl Default for CommitPool {
+impl Default for TxnBatchPool {
     fn default() -> Self {
         let (batches, unstarted, in_flight, mean_duration) = Default::default();
-        Self { batches, unstarted, in_flight, batch_weight_max: POOLED_WEIGHT_MAX, mean_duration }
+        let batch_weight_max = POOLED_BATCH_WEIGHT_MAX;
+        Self { batches, unstarted, in_flight, batch_weight_max, mean_duration }
     }
 }
 
-impl CommitPool {
+impl TxnBatchPool {
     /// Counts the batches in flight. Call it before a series of [`Self::find_batch`].
-    pub(super) fn begin_batching(&mut self) {
+    pub(super) fn count_in_flight_batches(&mut self) {
         self.unstarted.clear();
         self.in_flight.clear();
         self.batches.retain(|batch| {
@@ -72,12 +74,13 @@ impl CommitPool {
         now: Time,
         member: &BatchMember,
         groups: &[GroupId],
-    ) -> Option<SharedBatch> {
+    ) -> Option<TxnBatchHandle> {
         for group in groups {
             let Some(shared) = self.unstarted.get(group).cloned() else { continue };
             let mut batch = shared.borrow_mut();
             let pool = batch.pool_state.as_ref();
-            let is_alike = pool.is_some_and(|it| it.common_groups == groups && it.groups == groups);
+            let is_alike =
+                pool.is_some_and(|it| it.groups_needed_by_all == groups && it.groups == groups);
             if !is_alike && (member.has_key_conflict || batch.has_key_conflict()) {
                 continue;
             }
@@ -87,14 +90,14 @@ impl CommitPool {
             let pool = batch.pool_state.as_mut().expect("strangers have begun the batch");
             if fits {
                 let is_unused = |group: &mut GroupId| groups.binary_search(group).is_err();
-                for lost in pool.common_groups.extract_if(.., is_unused) {
+                for lost in pool.groups_needed_by_all.extract_if(.., is_unused) {
                     self.unstarted.remove(&lost);
                 }
                 pool.has_unrelated_txns = true;
                 self.add_groups(pool, groups);
                 return Some(shared.clone());
             }
-            for closed in &pool.common_groups {
+            for closed in &pool.groups_needed_by_all {
                 self.unstarted.remove(closed);
             }
             pool.counts_as_in_flight = false;
@@ -103,7 +106,8 @@ impl CommitPool {
             }
         }
         let ahead: usize = groups.iter().filter_map(|group| self.in_flight.get(group)).sum();
-        // Limit the wait, because transactions on mostly idle groups keep starting, and could starve this one.
+        // Wait while the groups have too many commits in flight, but only for one mean commit duration. Otherwise
+        // transactions on less busy groups, which keep starting, could starve this one.
         let is_busy = ahead > BATCHES_PER_GROUP_MAX * groups.len();
         if !member.has_key_conflict && is_busy && now.since(member.queued_at) <= self.mean_duration
         {
@@ -111,7 +115,7 @@ impl CommitPool {
         }
         let mut pool = PooledBatchState {
             started_at: now,
-            common_groups: groups.to_vec(),
+            groups_needed_by_all: groups.to_vec(),
             weight_max: self.batch_weight_max,
             counts_as_in_flight: true,
             ..PooledBatchState::default()
@@ -133,24 +137,26 @@ impl CommitPool {
     }
 
     /// Updates the mean commit duration and the adaptive batch size limit, once a batch's commit is decided.
-    pub(super) fn record_decision(&mut self, now: Time, batch: &TxnBatch) {
+    pub(super) fn adapt_to_commit_duration(&mut self, now: Time, batch: &TxnBatch) {
         let Some(pool) = &batch.pool_state else { return };
-        let took = now.since(pool.started_at).min(DURATION_SAMPLE_MAX);
+        let took = now.since(pool.started_at).min(BATCH_DURATION_SAMPLE_MAX);
         self.mean_duration = Micros((7 * self.mean_duration.0 + took.0) / 8);
-        if pool.has_restarted && pool.has_unrelated_txns {
-            // Halve the batch size limit as of this batch's start, so that concurrent batches halve it only once.
+        if pool.has_commit_restarted && pool.has_unrelated_txns {
+            // Halve the limit that this batch started with, not the current one, so concurrent failures halve it only once.
             self.batch_weight_max = self.batch_weight_max.min(pool.weight_max / 2);
-        } else if !pool.has_restarted {
-            self.batch_weight_max =
-                (self.batch_weight_max + batch.weight / batch.members.len()).min(POOLED_WEIGHT_MAX);
+        } else if !pool.has_commit_restarted {
+            self.batch_weight_max = (self.batch_weight_max + batch.weight / batch.members.len())
+                .min(POOLED_BATCH_WEIGHT_MAX);
         }
     }
 
-    /// When the oldest batch becomes late.
+    /// Returns when the oldest batch of transactions counts as overdue, based on the mean time that a commit takes.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let started_at = |batch: &SharedBatch| Some(batch.borrow().pool_state.as_ref()?.started_at);
+        let started_at =
+            |batch: &TxnBatchHandle| Some(batch.borrow().pool_state.as_ref()?.started_at);
         let start = self.batches.iter().find_map(started_at)?;
-        Some(start + Micros(OVERDUE_BASE_TIME.0 + OVERDUE_FACTOR * self.mean_duration.0))
+        let delay = BATCH_OVERDUE_BASE_DELAY.0 + BATCH_OVERDUE_FACTOR * self.mean_duration.0;
+        Some(start + Micros(delay))
     }
 
     /// Marks the batched commits that take much longer than average as overdue. Returns whether it marked any.

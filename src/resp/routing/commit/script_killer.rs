@@ -1,7 +1,7 @@
-//! Implements `SCRIPT KILL` for scripts in a *rehearsal*: a trial run at the gateway.
+//! Implements `SCRIPT KILL` for cross-group scripts, which the gateway runs on copies of their keys.
 //!
-//! A rehearsal is killed only between two rounds of its script. It has then sent no commit, so it ends like one that has only read:
-//! its coordinator releases its locks and scratch copies. If it is shared, each of its clients tries again alone.
+//! A script is killed only while it is paused between two rounds of requests. Nothing is committed by then, so the
+//! coordinator just releases the locks and key copies. If several clients share the transaction, each retries alone.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -32,8 +32,8 @@ pub(crate) struct ScriptKiller {
 }
 
 impl ScriptKiller {
-    /// Returns when this core first received a `SCRIPT KILL`. A time derived from the sender's would vary with message
-    /// delays.
+    /// Returns when this core first saw the given `SCRIPT KILL` request. A time computed from the sender's would differ
+    /// with each message's delay.
     pub(crate) fn kill_received_at(&self, kill: KillId, now: Time) -> Time {
         let mut kills = self.recent_kills.borrow_mut();
         if let Some(&(_, at)) = kills.iter().find(|it| it.0 == kill) {
@@ -49,23 +49,24 @@ impl ScriptKiller {
         self.kill_request.set(Some((now, threshold)));
     }
 
-    pub(crate) fn has_stopped_since(&self, since: Time) -> bool {
+    pub(crate) fn stopped_a_script_since(&self, since: Time) -> bool {
         self.stopped_at.get().is_some_and(|at| at >= since)
     }
 
-    /// Kills a script's trial run before it resumes, if a kill request applies to it. Returns whether it was killed.
+    /// Aborts a paused script that runs at the gateway, if a recent `SCRIPT KILL` applies to it. Returns whether it did.
     pub(super) fn maybe_kill(&self, trial: &mut TrialRun, now: Time) -> bool {
         let request = self.kill_request.get().filter(|it| now.since(it.0) < KILL_REQUEST_TTL);
         let Some((at, threshold)) = request else { return false };
         // A script that started after the kill request is not killed.
-        let is_due = trial.script_time().is_some_and(|time| time >= threshold.max(now.since(at)));
+        let is_due =
+            trial.script_running_time().is_some_and(|time| time >= threshold.max(now.since(at)));
         if is_due {
             trial.abandon(KILLED_ERROR);
         }
         is_due
     }
 
-    /// Returns the reply of a script that ran at the gateway, and records if it was stopped without a retry.
+    /// Returns the reply of a script run at the gateway. If it was stopped for good, notes the time for `SCRIPT KILL`.
     pub(super) fn take_reply(
         &self,
         trial: TrialRun,

@@ -17,45 +17,46 @@ use sunstar_txn::encoding::{take_argument, take_word};
 
 use crate::protocol::{CallResult, Refusal, SharedBytes};
 
-/// The element and byte limits under which cluster version 4 applies the committed writes of a slot range.
-const WRITE_ELEMENTS_MAX: i64 = 500_000;
-const WRITE_BYTES_MAX: i64 = 128 << 20;
+/// The most elements and bytes that cluster version 4 can write when it commits a transaction on a slot range.
+const V4_COMMIT_ELEMENTS_MAX: i64 = 500_000;
+const V4_COMMIT_BYTES_MAX: i64 = 128 << 20;
 
-/// The maximum keys that one slot range may flush. It leaves a margin for session and watch records, which cannot be
-/// counted.
-const FLUSHED_KEYS_MAX: i64 = 400_000;
+/// The most keys that an atomic flush may delete in one slot range. It leaves a margin for internal session and `WATCH`
+/// records, which the size check cannot count.
+const FLUSH_KEYS_PER_RANGE_MAX: i64 = 400_000;
 
-/// The most keys of a `PFMERGE`. Each counts as 250 elements against [`WRITE_ELEMENTS_MAX`].
+/// The most keys of a `PFMERGE`. Each counts as 250 elements against [`V4_COMMIT_ELEMENTS_MAX`].
 const PFMERGE_KEYS_MAX: usize = 2_000;
 
 /// The commands that measure a key's number of elements. Only the one for the key's type succeeds.
-const LENGTH_PROBES: &[&[&str]] = &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"], &["ZCARD"]];
+const ELEMENT_COUNT_COMMANDS: &[&[&str]] =
+    &[&["HLEN"], &["LLEN"], &["SCARD"], &["XLEN"], &["ZCARD"]];
 
-/// Records, per slot range, which of a transaction's latest requests are reads added to check the size of a write.
+/// For each slot range, which of the last requests are the transaction's own, and which are added size checks.
 #[derive(Debug, Default)]
-pub(super) struct SizeProbes(BTreeMap<Slot, Vec<RequestRole>>);
+pub(super) struct WriteSizeChecks(BTreeMap<Slot, Vec<SizeCheckRequestKind>>);
 
 #[derive(Clone, Copy, Debug)]
-enum RequestRole {
+enum SizeCheckRequestKind {
     /// A request of the transaction itself, not a size probe.
-    Original,
-    /// One of the transaction's own commands, whose arguments alone exceed cluster version 4's limits on a commit.
-    TooLarge,
+    TransactionRequest,
+    /// A command that needs no size check: its arguments alone exceed what cluster version 4 can commit.
+    OversizedCommand,
     SizeCheck,
-    /// The last of the reads that measure a write's size. The sum of their replies must not exceed this limit.
+    /// The last of several size queries (such as `HLEN`) for one write. Holds the limit on the sum of their results.
     LastSizeCheck(i64),
 }
 
-/// The requests for one slot range, each encoded as an argument.
+/// A transaction's requests to one range of slots, stored back to back with length prefixes.
 #[derive(Default)]
 struct SlotRangeRequests {
     bytes: Vec<u8>,
-    roles: Vec<RequestRole>,
+    request_kinds: Vec<SizeCheckRequestKind>,
 }
 
-impl SizeProbes {
-    /// Rewrites a group's response before the coordinator sees it: adds reads that measure the size of writes to the
-    /// requests that it lists, and strips those reads' replies.
+impl WriteSizeChecks {
+    /// Rewrites a group's response before the coordinator sees it. If it lists requests to prepare, adds reads that
+    /// measure how large the writes are. If it has prepare results, removes the replies to those reads.
     pub(super) fn rewrite_response(&mut self, slot: Slot, answer: SharedBytes) -> CallResult {
         match (Answer::read(&answer), self.0.get(&slot)) {
             (Some(Answer::Needs(fence, needs)), _) => {
@@ -64,11 +65,12 @@ impl SizeProbes {
                 let probed: Vec<_> = probed.collect();
                 let needs = probed.iter().map(|(slot, it)| (*slot, &it.bytes[..])).collect();
                 let answer = Answer::Needs(fence, needs).to_bytes();
-                self.0.extend(probed.into_iter().map(|(slot, it)| (slot, it.roles)));
+                self.0.extend(probed.into_iter().map(|(slot, it)| (slot, it.request_kinds)));
                 Ok(answer.into())
             }
             (Some(Answer::Receipt(receipt)), Some(roles)) => {
-                Ok(strip_size_checks(receipt, roles).ok_or(Refusal::TooLargeToCommit)?.into())
+                let stripped = strip_size_check_replies(receipt, roles);
+                Ok(stripped.ok_or(Refusal::TooLargeToCommit)?.into())
             }
             _ => Ok(answer),
         }
@@ -85,13 +87,14 @@ impl SlotRangeRequests {
     }
 
     fn add(&mut self, request: &[u8]) {
+        use SizeCheckRequestKind::{OversizedCommand, TransactionRequest};
         let Some(call) = arguments_of(request) else {
-            return self.push(request, RequestRole::Original);
+            return self.push(request, TransactionRequest);
         };
         let (scope, args) = Scope::default().enter(&call);
         let name = if let [b"KEYSPACE", name, ..] = args { name } else { args[0] };
         let Some(command) = Command::named(name) else {
-            return self.push(request, RequestRole::Original);
+            return self.push(request, TransactionRequest);
         };
         let per_key = |reads: &[&[&str]]| {
             let keys = command.keys.iter().flat_map(|it| it.find(args.len(), |at| args[at]));
@@ -104,40 +107,40 @@ impl SlotRangeRequests {
             Id::FLUSHALL | Id::FLUSHDB => {
                 let count = |it| Scope::of(it).around(&call_of(["KEYSPACE", "DBSIZE"]));
                 let probes: Vec<_> = (0..DATABASES).map(count).collect();
-                self.add_size_checks(&probes, FLUSHED_KEYS_MAX);
+                self.add_size_checks(&probes, FLUSH_KEYS_PER_RANGE_MAX);
             }
             Id::PFMERGE if args.len() > PFMERGE_KEYS_MAX => {
-                return self.push(request, RequestRole::TooLarge);
+                return self.push(request, OversizedCommand);
             }
-            id if may_exceed_limits(id) => {
-                self.add_size_checks(&per_key(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
-                self.add_size_checks(&per_key(&[&["MEMORY", "USAGE"]]), WRITE_BYTES_MAX);
+            id if may_exceed_v4_write_limits(id) => {
+                self.add_size_checks(&per_key(ELEMENT_COUNT_COMMANDS), V4_COMMIT_ELEMENTS_MAX);
+                self.add_size_checks(&per_key(&[&["MEMORY", "USAGE"]]), V4_COMMIT_BYTES_MAX);
             }
             _ => {}
         }
-        self.push(request, RequestRole::Original);
+        self.push(request, TransactionRequest);
         // `RESTORE` is how `RENAME`, `COPY` and others bring a value to another slot.
         if command.id == Id::RESTORE {
-            self.add_size_checks(&per_key(LENGTH_PROBES), WRITE_ELEMENTS_MAX);
+            self.add_size_checks(&per_key(ELEMENT_COUNT_COMMANDS), V4_COMMIT_ELEMENTS_MAX);
         }
     }
 
     fn add_size_checks(&mut self, probes: &[Vec<u8>], sum_max: i64) {
         let Some((last, others)) = probes.split_last() else { return };
         for probe in others {
-            self.push(probe, RequestRole::SizeCheck);
+            self.push(probe, SizeCheckRequestKind::SizeCheck);
         }
-        self.push(last, RequestRole::LastSizeCheck(sum_max));
+        self.push(last, SizeCheckRequestKind::LastSizeCheck(sum_max));
     }
 
-    fn push(&mut self, request: &[u8], role: RequestRole) {
+    fn push(&mut self, request: &[u8], role: SizeCheckRequestKind) {
         push_argument(&mut self.bytes, request);
-        self.roles.push(role);
+        self.request_kinds.push(role);
     }
 }
 
-/// Whether a command may exceed cluster version 4's write limits on large keys. That version gains no new commands.
-const fn may_exceed_limits(id: Id) -> bool {
+/// Whether a command may exceed cluster version 4's write limits on large keys. Newer commands cannot run there.
+const fn may_exceed_v4_write_limits(id: Id) -> bool {
     matches!(id, Id::LINSERT | Id::LREM | Id::LTRIM | Id::SORT | Id::SPOP | Id::XADD | Id::XTRIM)
         || matches!(id, Id::GEORADIUS | Id::GEORADIUSBYMEMBER | Id::GEOSEARCHSTORE)
         || matches!(id, Id::SDIFFSTORE | Id::SINTERSTORE | Id::SUNIONSTORE)
@@ -145,23 +148,24 @@ const fn may_exceed_limits(id: Id) -> bool {
         || matches!(id, Id::ZREMRANGEBYLEX | Id::ZREMRANGEBYRANK | Id::ZREMRANGEBYSCORE)
 }
 
-/// Strips the replies of the added size checks from a response. Returns `None` if they show that a write is too large.
-fn strip_size_checks(receipt: &[u8], roles: &[RequestRole]) -> Option<Vec<u8>> {
+/// Removes the replies to the size-checking reads that the gateway added. Returns `None` if a write is too large.
+fn strip_size_check_replies(receipt: &[u8], roles: &[SizeCheckRequestKind]) -> Option<Vec<u8>> {
+    use SizeCheckRequestKind::{LastSizeCheck, OversizedCommand, TransactionRequest};
     let (slot, mut rest) = receipt.split_at_checked(size_of::<u16>())?;
     let (mut answer, mut sum) = (Answer::Receipt(slot).to_bytes(), 0);
     let replies = std::iter::from_fn(|| take_word(&mut rest).zip(take_argument(&mut rest)));
     for (role, (digest, reply)) in roles.iter().zip(replies) {
         match (role, reply) {
-            (RequestRole::Original, _) => {
+            (TransactionRequest, _) => {
                 answer.extend(digest.to_le_bytes());
                 push_argument(&mut answer, reply);
             }
-            // A reply that starts with a zero byte means that the probe itself has exceeded a limit.
-            (RequestRole::TooLarge, _) | (_, [0, ..]) => return None,
+            // A leading zero byte means that the command added to measure a write's size has itself exceeded a limit.
+            (OversizedCommand, _) | (_, [0, ..]) => return None,
             (_, [b':', digits @ ..]) => sum += decimal::read(digits.trim_ascii_end())?,
             _ => {}
         }
-        if let RequestRole::LastSizeCheck(sum_max) = *role
+        if let LastSizeCheck(sum_max) = *role
             && std::mem::take(&mut sum) > sum_max
         {
             return None;

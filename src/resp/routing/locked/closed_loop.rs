@@ -19,38 +19,43 @@ use crate::planted::{PlantedBug, is_planted};
 
 #[derive(Debug, Default)]
 pub(super) struct ClosedLoopClients {
-    /// The connections whose next pipelines the core awaits before it requests key locks, each with its deadline. Some
-    /// may have closed since.
-    deadlines: BTreeMap<ConnectionId, Time>,
+    /// The connections that are expected to send another pipeline soon, and until when the core waits for each, so that
+    /// one key lock request can cover them all. Some may have closed since.
+    next_pipeline_deadlines: BTreeMap<ConnectionId, Time>,
 }
 
 impl ClosedLoopClients {
     pub(super) fn is_empty(&self) -> bool {
-        self.deadlines.is_empty()
+        self.next_pipeline_deadlines.is_empty()
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let earliest = self.deadlines.values().copied().min();
+        let earliest = self.next_pipeline_deadlines.values().copied().min();
         earliest.filter(|_| !is_planted(PlantedBug::RegularAwaitedForEver))
     }
 
-    /// Records that a pipeline was sent under key locks, so that the next lock can wait for its client until `until`.
-    pub(super) fn begin_round(&mut self, state: &mut Connection, until: Time) {
+    /// Records that a client's pipeline was sent under a shared lock. If the client usually sends again at once, the
+    /// next lock is delayed to include its next pipeline, at most until `until`.
+    pub(super) fn record_pipeline_sent(&mut self, state: &mut Connection, until: Time) {
         if state.batch.pacing.is_closed_loop() {
-            state.batch.pacing.awaited_phase = Some(ClientPhase::Running);
-            self.deadlines.insert(state.id, until);
+            state.batch.pacing.phase_while_awaited = Some(ClientPhase::Running);
+            self.next_pipeline_deadlines.insert(state.id, until);
         }
     }
 
-    /// Records that a connection's sent commands are answered. `deadline`: when its next input is due, if its pipeline
-    /// has ended too. Returns whether the core was delaying its next key lock request for these commands.
-    pub(super) fn end_round(&mut self, state: &mut Connection, deadline: Option<Time>) -> bool {
-        let was_awaited = state.batch.pacing.awaited_phase.take().is_some();
+    /// Records that a connection's commands in flight are answered. If its pipeline has ended too, `deadline` says how
+    /// long to wait for its next one. Returns whether the next lock request, which clients share, was waiting for it.
+    pub(super) fn record_commands_answered(
+        &mut self,
+        state: &mut Connection,
+        deadline: Option<Time>,
+    ) -> bool {
+        let was_awaited = state.batch.pacing.phase_while_awaited.take().is_some();
         // Do not wait for input from a client that is paused or disconnected.
         match deadline.filter(|_| was_awaited && !state.input.is_paused && !state.is_closed) {
             Some(deadline) => {
-                state.batch.pacing.awaited_phase = Some(ClientPhase::AwaitingInput);
-                self.deadlines.insert(state.id, deadline);
+                state.batch.pacing.phase_while_awaited = Some(ClientPhase::AwaitingInput);
+                self.next_pipeline_deadlines.insert(state.id, deadline);
             }
             None => self.remove(state.id),
         }
@@ -58,14 +63,15 @@ impl ClosedLoopClients {
     }
 
     pub(super) fn remove(&mut self, connection: ConnectionId) {
-        self.deadlines.remove(&connection);
+        self.next_pipeline_deadlines.remove(&connection);
     }
 
-    /// Stops waiting for overdue connections, and resumes their replies and commands.
-    pub(super) fn expire_overdue(&mut self, cx: &mut Context) {
-        for (connection, _) in self.deadlines.extract_if(.., |_, until| *until <= cx.now) {
+    /// Stops delaying the next shared lock for clients that missed their deadline, and resumes their connections.
+    pub(super) fn stop_awaiting_late_clients(&mut self, cx: &mut Context) {
+        let late = self.next_pipeline_deadlines.extract_if(.., |_, until| *until <= cx.now);
+        for (connection, _) in late {
             if let Some(state) = cx.connections.get_mut(connection) {
-                state.batch.pacing.awaited_phase = None;
+                state.batch.pacing.phase_while_awaited = None;
                 cx.outbox.runnable.push_back(connection);
             }
         }

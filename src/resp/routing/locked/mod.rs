@@ -14,4 +14,4 @@ mod pipeline;
 mod sequencer;
 mod wakeup_keys;
 
-pub(super) use sequencer::Sequencer;
+pub(super) use sequencer::PipelineSequencer;

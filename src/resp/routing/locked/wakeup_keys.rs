@@ -1,4 +1,4 @@
-//! Finds the keys that a pipeline may push to, waking a blocked client, and then uses again.
+//! Finds the keys that a pipeline uses again after a write, such as `LPUSH`, that may wake a client blocked on them.
 
 use sunstar_commands::{Command, Flags, Id};
 use sunstar_kv::KeyLock;
@@ -12,7 +12,8 @@ pub(super) fn may_wake_waiter(command: &Command) -> bool {
     }
 }
 
-/// Returns the keys of `wakeups` that occur more than once in `all`. All locks in `all` must be exclusive.
+/// Returns the keys that a pipeline may push to (`wakeups`) and that occur more than once among `all` its keys. All
+/// locks in `all` must be exclusive.
 pub(super) fn repeated_wakeup_keys(all: &mut [KeyLock], mut wakeups: Vec<KeyLock>) -> Vec<KeyLock> {
     if !wakeups.is_empty() {
         all.sort_unstable();

@@ -8,7 +8,7 @@ use sunstar_wire::resp::elements_of;
 
 use crate::connection::{Connection, TIMEOUT_REPLY};
 use crate::plan::{OwnedCommand, Traits, block_timeout};
-use crate::protocol::{Args, ONCE_INNER_INDEX, keys};
+use crate::protocol::{Args, ONCE_COMMAND_ARG_INDEX, keys};
 
 /// The shortest timeout of a blocking command, in seconds.
 const TIMEOUT_MIN: &[u8] = b"0.001";
@@ -23,8 +23,8 @@ pub(crate) struct BlockingCommand<'a> {
     pub(super) command: &'static Command,
     pub(super) args: Args<'a>,
     pub(super) keys: Vec<&'a [u8]>,
-    /// The key, token and sequence of the `ONCE` that wraps the command.
-    pub(super) once_args: Option<[&'a [u8]; 3]>,
+    /// The key, session token and sequence number of the exactly-once wrapper (`ONCE`), if the command has one.
+    pub(super) exactly_once_args: Option<[&'a [u8]; 3]>,
     /// The command's timeout, where zero means for ever, or the error for a malformed one.
     pub(super) timeout: Result<Micros, &'static str>,
     scope: Scope,
@@ -39,19 +39,24 @@ impl<'a> BlockingCommand<'a> {
             _ => parse_timeout(&args.text(args.len() - 1)),
         };
         let (keys, scope) =
-            (keys::command_keys(command, args).collect(), Scope::of(state.modes.database));
-        Self { command, args, keys, once_args: None, timeout, scope }
+            (keys::command_keys(command, args).collect(), Scope::of(state.client_modes.database));
+        Self { command, args, keys, exactly_once_args: None, timeout, scope }
     }
 
     /// The blocking command `inner` in the arguments of `ONCE`.
-    pub(crate) fn parse_once(state: &Connection, inner: &'static Command, args: Args<'a>) -> Self {
-        let once_args = Some([1, 2, 3].map(|at| args.at(at)));
-        Self { once_args, ..Self::parse(state, inner, args.skip(ONCE_INNER_INDEX)) }
+    pub(crate) fn parse_inside_once_command(
+        state: &Connection,
+        inner: &'static Command,
+        args: Args<'a>,
+    ) -> Self {
+        let exactly_once_args = Some([1, 2, 3].map(|at| args.at(at)));
+        let command = Self::parse(state, inner, args.skip(ONCE_COMMAND_ARG_INDEX));
+        Self { exactly_once_args, ..command }
     }
 
     /// Whether the command has nothing but keys and a timeout, which the gateway can check by itself.
     pub(super) const fn has_only_keys_and_timeout(&self) -> bool {
-        self.once_args.is_none() && self.command.has(Flags::PLAIN_POP)
+        self.exactly_once_args.is_none() && self.command.has(Flags::PLAIN_POP)
     }
 
     pub(super) const fn is_move(&self) -> bool {
@@ -73,7 +78,7 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// The command's call as the client has sent it, with each `$` resolved.
-    pub(super) fn full_call(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
+    pub(super) fn encode_with_all_keys(&self, last_ids: &[Vec<u8>]) -> Vec<u8> {
         if self.reads_streams() && !last_ids.is_empty() {
             return self.stream_read_call(&(0..self.keys.len()).collect::<Vec<_>>(), last_ids);
         }
@@ -90,10 +95,10 @@ impl<'a> BlockingCommand<'a> {
         self.encode_call([&[TIMEOUT_MIN, key_count.as_bytes()], keys, &options].concat())
     }
 
-    /// Encodes the blocking command with which a group waits for the keys at these positions. Without any positions, it
-    /// waits until `ONCE` has answered a duplicate of the command.
+    /// Encodes the blocking command to send to one group, for only the keys at `positions`. For an exactly-once
+    /// (`ONCE`) command, empty `positions` means waiting until a duplicate of the command has been answered.
     pub(super) fn watcher_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
-        match self.once_args {
+        match self.exactly_once_args {
             Some([_, token, sequence]) if positions.is_empty() => {
                 call_of([b"ONCE", token, sequence])
             }
@@ -105,10 +110,10 @@ impl<'a> BlockingCommand<'a> {
         }
     }
 
-    /// Builds a transaction that reads the last entry of each stream given as `$`. The reads are atomic, or a client
-    /// could see only half of another transaction. If other streams have IDs, the command itself runs last, so that it
-    /// does not block if those have entries.
-    pub(super) fn last_entries_query(&self) -> Option<OwnedCommand> {
+    /// Builds a transaction that resolves each `$` of an `XREAD` by reading that stream's last entry. Separate reads
+    /// could see half of another transaction. If some streams have explicit IDs, the `XREAD` itself is appended, so
+    /// that it returns at once if they already have entries.
+    pub(super) fn read_last_stream_entries_txn(&self) -> Option<OwnedCommand> {
         let (mut calls, mut work) =
             (Vec::new(), OwnedCommand { traits: Traits::TRANSACTION, ..OwnedCommand::default() });
         let streams = self.keys.iter().zip(self.stream_ids());
@@ -116,19 +121,19 @@ impl<'a> BlockingCommand<'a> {
             let read_last = call_of([b"XREVRANGE", *key, b"+", b"-", b"COUNT", b"1"]);
             push_argument(&mut calls, &self.scope.around(&read_last));
             work.slots.push(Slot::of_key(key));
-            work.key_counts.push(1);
+            work.key_count_per_call.push(1);
         }
         if !calls.is_empty() && self.has_stream_ids() {
-            push_argument(&mut calls, &self.full_call(&[]));
+            push_argument(&mut calls, &self.encode_with_all_keys(&[]));
             work.slots.extend(self.keys.iter().map(|key| Slot::of_key(key)));
-            work.key_counts.push(self.keys.len());
+            work.key_count_per_call.push(self.keys.len());
         }
         (!calls.is_empty()).then(|| OwnedCommand { calls: calls.into(), ..work })
     }
 
-    /// Parses the reply to [`Self::last_entries_query`]: the IDs, and the command's own reply if it found entries. A wrong
-    /// type is left to a later attempt, which may have another error to report first.
-    pub(super) fn parse_last_entries<'r>(
+    /// Parses the reply to [`Self::read_last_stream_entries_txn`]: each stream's last ID, and the stream read's reply if it found
+    /// entries. `WRONGTYPE` is ignored until a later attempt, which may have to report another error first.
+    pub(super) fn parse_last_stream_ids<'r>(
         &self,
         reply: &'r [u8],
     ) -> Option<(StreamIds, Option<&'r [u8]>)> {
@@ -143,8 +148,8 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Builds one read that checks whether any source key of a blocking pop or move may have an element.
-    pub(super) fn source_keys_probe(&self) -> Option<OwnedCommand> {
-        // A blocked pop skips a key of the wrong type, but a move would fail on it, so use `TYPE` for a move.
+    pub(super) fn source_keys_exist_command(&self) -> Option<OwnedCommand> {
+        // A move fails on a source of the wrong type, so check it with `TYPE`. A pop skips such keys, so `EXISTS` will do.
         let name: &[u8] = if self.is_move() { b"TYPE" } else { b"EXISTS" };
         (!self.reads_streams()).then(|| {
             let call = self.scope.around(&call_of([name].iter().chain(self.source_keys())));
@@ -153,7 +158,7 @@ impl<'a> BlockingCommand<'a> {
         })
     }
 
-    /// Whether the reply to [`Self::source_keys_probe`] shows a source key, so that the command is worth a last attempt.
+    /// Whether the reply to [`Self::source_keys_exist_command`] shows that a key to pop from exists, so a last try may succeed.
     pub(super) fn source_exists(&self, reply: &[u8]) -> bool {
         if self.is_move() { reply == b"+list\r\n" } else { reply != b":0\r\n" }
     }
@@ -163,7 +168,7 @@ impl<'a> BlockingCommand<'a> {
     }
 
     /// Returns one read for each awaited key, which shows whether that key has an element.
-    pub(super) fn readiness_reads(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    pub(super) fn element_check_reads(&self, last_ids: &[Vec<u8>]) -> Vec<Vec<u8>> {
         if !self.reads_streams() {
             let keys = self.source_keys().iter();
             return keys.map(|&key| self.scope.around(&call_of([b"EXISTS", key]))).collect();
@@ -171,11 +176,11 @@ impl<'a> BlockingCommand<'a> {
         let probe = |(&key, id): (&&[u8], &[u8])| {
             self.encode_call([&self.options()[..], &[b"COUNT", b"1", b"STREAMS", key, id]].concat())
         };
-        self.keys.iter().zip(self.resolved_ids(last_ids)).map(probe).collect()
+        self.keys.iter().zip(self.resolved_stream_ids(last_ids)).map(probe).collect()
     }
 
     fn stream_read_call(&self, positions: &[usize], last_ids: &[Vec<u8>]) -> Vec<u8> {
-        let (ids, mut words) = (self.resolved_ids(last_ids), self.options());
+        let (ids, mut words) = (self.resolved_stream_ids(last_ids), self.options());
         words.push(b"STREAMS");
         words.extend(positions.iter().map(|&at| self.keys[at]));
         words.extend(positions.iter().map(|&at| ids[at]));
@@ -187,7 +192,7 @@ impl<'a> BlockingCommand<'a> {
         self.args.iter_from(1).take(self.args.len() - 2 - 2 * self.keys.len()).collect()
     }
 
-    fn resolved_ids<'s>(&'s self, last_ids: &'s [Vec<u8>]) -> Vec<&'s [u8]> {
+    fn resolved_stream_ids<'s>(&'s self, last_ids: &'s [Vec<u8>]) -> Vec<&'s [u8]> {
         let mut last_ids = last_ids.iter();
         self.stream_ids()
             .map(|id| (id == b"$").then(|| last_ids.next()).flatten().map_or(id, Vec::as_slice))
@@ -207,9 +212,7 @@ impl<'a> BlockingCommand<'a> {
 fn parse_timeout(text: &str) -> Result<Micros, &'static str> {
     match text.parse::<f64>() {
         Ok(seconds) if seconds < 0.0 => Err("ERR timeout is negative"),
-        Ok(seconds) if seconds.is_finite() && seconds >= TIMEOUT_OVERFLOW => {
-            Err("ERR timeout is out of range")
-        }
+        Ok(TIMEOUT_OVERFLOW..f64::INFINITY) => Err("ERR timeout is out of range"),
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
         Ok(seconds) if seconds.is_finite() => Ok(Micros((seconds * 1e6).ceil() as u64)),
         _ => Err("ERR timeout is not a float or out of range"),

@@ -13,7 +13,7 @@
 use sunstar_base::Slot;
 use sunstar_txn::guests::JoinTxnRequest;
 
-use super::attempts::{current_wait, keep_waiting};
+use super::attempts::{cross_group_wait_mut, keep_waiting};
 use super::command::BlockingCommand;
 use super::watchers;
 use crate::blocking::wait_in_key_queue;
@@ -23,20 +23,20 @@ use crate::protocol::Verdict;
 use crate::routing::state::Router;
 
 impl Router {
-    /// Whether the client may share a pop with other waiters. `ONCE` and client tracking need the client's own attempt.
+    /// Whether another blocked client's request may pop for this client too. Not so with `ONCE` or `CLIENT TRACKING`.
     pub(super) fn may_share_pops(
         cx: &Context,
         state: &Connection,
         command: &BlockingCommand<'_>,
     ) -> bool {
         cx.rules.serves_guests()
-            && command.once_args.is_none()
+            && command.exactly_once_args.is_none()
             && !command.reads_streams()
             && state.tracking.is_none()
     }
 
-    /// Queues the client on the key at `position`, so that another waiter's attempt can pop for it.
-    pub(super) fn join_key_queue(
+    /// Queues the blocked client on its key at `position`, so that a client ahead of it can pop for both at once.
+    pub(super) fn queue_for_shared_pop(
         &self,
         cx: &mut Context,
         state: &mut Connection,
@@ -45,17 +45,18 @@ impl Router {
     ) -> Verdict {
         let (connection, key) = (state.id, command.keys[position]);
         let earlier = if self.policy.is_atomic(state.mode()) { position } else { 0 };
-        let wait = current_wait(state);
+        let wait = cross_group_wait_mut(state);
         wait.phase = WaitPhase::InKeyQueue(position);
-        // The client's other registrations still report its timeout, and any key that is reserved for it meanwhile.
+        // Keep waiting on all the client's keys too, to learn of its timeout or of another key becoming ready.
         watchers::renew_watchers(cx, connection, wait);
-        let wait_record = wait.watchers.iter().find(|it| it.key_positions.contains(&position));
-        let wait_record =
-            wait_record.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
-        let keys_before_ready = command.keys[..earlier].to_vec();
-        let seat = JoinTxnRequest { wait_record, keys_before_ready }.encode();
+        let watcher = wait.key_watchers.iter().find(|it| it.key_positions.contains(&position));
+        let waiter_slot_and_id =
+            watcher.map(|it| (it.slot, it.id.as_bytes())).expect("it was invited");
+        let keys_before_ready_key = command.keys[..earlier].to_vec();
+        let seat = JoinTxnRequest { waiter_slot_and_id, keys_before_ready_key }.encode();
+        let is_move = command.is_move();
         let call =
-            if command.is_move() { command.full_call(&[]) } else { command.pop_from(&[key]) };
+            if is_move { command.encode_with_all_keys(&[]) } else { command.pop_from(&[key]) };
         keep_waiting(wait_in_key_queue(cx, state, command.command, Slot::of_key(key), seat, call))
     }
 }

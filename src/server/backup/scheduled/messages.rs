@@ -18,7 +18,7 @@ pub(super) const WORKER_SUBCOMMAND: &str = "backup-worker";
 /// How long the cluster, backup store or worker process may be unresponsive; the default of `sunstar ctl backup` too.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// An operation that the worker performs on a backup location; see [`BackupStores`](sunstar_admin::BackupStores).
+/// An operation that the worker performs on a backup location; see [`BackupStoreOperations`](sunstar_admin::BackupStoreOperations).
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum StoreOperation {
     Name,

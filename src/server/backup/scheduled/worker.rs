@@ -19,7 +19,7 @@ use crate::progress::{format_time, wall_time};
 use crate::reading::{self, BackupValidity};
 use crate::store::Store;
 use crate::store_retry::RetryPolicy;
-use crate::uploads::{BackupFileSink, UploadOrder, Uploads};
+use crate::uploads::{BackupFileSink, UploadOrdering, Uploads};
 
 /// The interval between heartbeats while a request is running.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,8 +66,8 @@ fn with_heartbeat<T>(socket: &UnixStream, work: impl FnOnce() -> T) -> T {
         let (_working, ended) = mpsc::channel::<()>();
         scope.spawn(move || {
             while ended.recv_timeout(HEARTBEAT_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                // Exit if the socket is closed: a node that calls `exec` closes it without triggering the parent-death
-                // signal.
+                // Exit if the socket is closed. A parent that restarts by `exec` does not die, so no signal kills this
+                // worker.
                 if send_reply(socket, &WorkerReply::Working).is_err() {
                     process::exit(1);
                 }
@@ -97,9 +97,9 @@ fn execute_operation(
         }
         StoreOperation::Write { number, packs } => {
             if number == 0 {
-                // Scheduled backups are never resumed, so gaps left by an interrupted unordered upload do no harm.
-                *written =
-                    Some(Uploads::new(Store::create(location, retries)?, UploadOrder::Concurrent));
+                // Upload the files concurrently. An interruption may leave gaps, but a scheduled backup is never resumed.
+                let store = Store::create(location, retries)?;
+                *written = Some(Uploads::new(store, UploadOrdering::Concurrent));
             }
             let uploads = written.as_mut().expect("a backup begins with part 0");
             uploads.write(number, part, packs).map_err(Failure::general)?.into()

@@ -28,7 +28,7 @@ fn run_command(machine: &mut Machine, line: &str) {
     let session = machine.open_session(0).unwrap();
     let command = Command { sequence, operation: Operation::Call { slot: slot(), call: &call } };
     let mut batch = machine.begin_batch(session, sequence).unwrap();
-    let reply = batch.apply(Position { index, position: 0 }, Some(command)).reply.unwrap();
+    let reply = batch.apply(Position { index, within_entry: 0 }, Some(command)).reply.unwrap();
     assert_ne!(reply[0], b'-', "{line}: {}", reply.escape_ascii());
 }
 
@@ -53,13 +53,13 @@ fn populated_machine() -> Machine {
 }
 
 fn push_snapshot(
-    spool: &mut Spool,
+    spool: &mut SpoolFile,
     image: &BackupView,
     earlier: Option<&BackupView>,
     chunk_bytes: usize,
 ) {
     let mut round = image.slot_chunks(slot(), earlier);
-    while let Some(piece) = round.next_piece(chunk_bytes) {
+    while let Some(piece) = round.next_chunk(chunk_bytes) {
         assert!(spool.push(slot(), &piece).is_ok());
     }
 }
@@ -88,7 +88,7 @@ fn rdb_keys(writer: Writer<Cursor<Vec<u8>>>) -> BTreeMap<Vec<u8>, String> {
 }
 
 /// Asserts that the streamed RDB output matches the rebuilt slot, and returns that slot.
-fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
+fn assert_matches_rebuild(spool: &mut SpoolFile) -> SlotContent {
     let (bucket, slots) = (slot().position() / SLOTS_PER_BUCKET, [slot()].into_iter().collect());
     let content = spool.rebuild_bucket(bucket, &slots).unwrap().next().unwrap().unwrap();
     let [mut expected, mut found] = [(); 2].map(|()| Writer::new(Cursor::new(Vec::new())));
@@ -125,7 +125,7 @@ fn assert_matches_rebuild(spool: &mut Spool) -> SlotContent {
 fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
     let image = populated_machine().backup_view();
     for chunk_bytes in [300, 512 << 10] {
-        let mut spool = Spool::new().ok().unwrap();
+        let mut spool = SpoolFile::new().ok().unwrap();
         push_snapshot(&mut spool, &image, None, chunk_bytes);
         spool.mark_restore_point();
         assert_eq!(assert_matches_rebuild(&mut spool).content_hash(), image.content_hash(slot()));
@@ -134,9 +134,9 @@ fn streamed_slot_matches_rebuilt_slot_for_any_chunk_size() {
 
 #[test]
 fn uncommitted_changes_and_incomplete_copies_are_ignored() {
-    let (mut machine, mut spool) = (populated_machine(), Spool::new().ok().unwrap());
+    let (mut machine, mut spool) = (populated_machine(), SpoolFile::new().ok().unwrap());
     let first = machine.backup_view();
-    assert!(spool.push(slot(), &first.slot_chunks(slot(), None).next_piece(100).unwrap()).is_ok());
+    assert!(spool.push(slot(), &first.slot_chunks(slot(), None).next_chunk(100).unwrap()).is_ok());
     push_snapshot(&mut spool, &first, None, 9_000);
     for line in ["LPOP {a}list 9", "DEL {a}hash", "APPEND {a}long more"] {
         run_command(&mut machine, line);

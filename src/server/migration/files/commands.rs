@@ -93,7 +93,7 @@ fn corruption_error() -> io::Error {
 }
 
 /// Parses an append-only file into its commands and the length of its complete prefix. `None` if it is corrupt.
-pub fn log_commands(bytes: &[u8]) -> Option<(Vec<Vec<Vec<u8>>>, u64)> {
+pub fn parse_aof_commands(bytes: &[u8]) -> Option<(Vec<Vec<Vec<u8>>>, u64)> {
     let mut commands = CommandReader::new(bytes, 0..bytes.len() as u64);
     let all = std::iter::from_fn(|| commands.next().transpose()).collect::<Result<_, _>>().ok()?;
     Some((all, commands.valid_length))

@@ -68,7 +68,7 @@ impl InputFile {
     ) -> Result<SnapshotInfo, Failure> {
         let mut input = self.range_reader(0, self.size)?;
         let mut reader = Reader::new(&mut input).map_err(|error| {
-            format_advice(&self.first_bytes)
+            hint_for_non_rdb_file(&self.first_bytes)
                 .map_or_else(|| self.error(error), |text| self.error(text))
         })?;
         loop {
@@ -143,7 +143,7 @@ fn has_trailing_commands(input: impl Read) -> io::Result<bool> {
 }
 
 /// Recognizes common non-RDB formats from a file's first bytes, and returns advice for the user.
-fn format_advice(start: &[u8]) -> Option<&'static str> {
+fn hint_for_non_rdb_file(start: &[u8]) -> Option<&'static str> {
     const ARCHIVE_HINT: &str = "it is an archive: extract the RDB file or the appendonlydir first";
     Some(match start {
         [] => "it is empty",

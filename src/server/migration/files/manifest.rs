@@ -67,7 +67,7 @@ pub(super) fn find_unlisted_aof(manifest: &Path, listed: &[PathBuf]) -> Option<S
     Some(list_directory(manifest.parent()?).find(is_later)?.file_name()?.to_str()?.to_owned())
 }
 
-/// Returns whether a file name contains a pattern like `.2.base` or `.2.incr`, which survives most ways of copying.
+/// Returns whether a file is named like part of an AOF (`.2.base`, `.2.incr`), even if copying added to its name.
 pub(super) fn has_aof_file_name(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let words: Vec<_> = name.split(['.', ' ']).skip(1).collect();

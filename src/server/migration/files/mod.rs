@@ -35,22 +35,23 @@ use super::options::{DatabaseFilter, Options};
 use super::report::{ProgressPrinter, Report, unix_time_ms};
 use super::selection::{ImportAction, ImportFilter};
 use super::skipped::SkipOrigin;
-use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, Target};
-pub use commands::log_commands;
+use super::target::{BATCH_BYTES_MAX, BATCH_KEYS_MAX, KeyContent, KeyWrite, TargetCluster};
+pub use commands::parse_aof_commands;
 use input_file::InputFile;
 pub use manifest::parse_manifest_entries;
 use replay::AofReplay;
 use source_files::SourceFiles;
 
-/// The eviction check ignores keys that expire within this time, as they may have expired by the target's clock.
+/// When checking whether the target evicted imported keys, ignore keys that expire within this time: the target's clock
+/// may be ahead, so they may simply have expired.
 const EXPIRY_MARGIN_MS: i64 = 60_000;
 
 pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failure> {
-    let databases = DatabaseFilter(options.database);
+    let database_filter = DatabaseFilter(options.database);
     let layouts = open_sources(options)?;
-    let mut target = Target::connect(options)?;
-    target.check_empty(options, databases)?;
-    let selection = ImportFilter { databases, limits: target.limits()? };
+    let mut target = TargetCluster::connect(options)?;
+    target.check_empty(options, database_filter)?;
+    let selection = ImportFilter { database_filter, target_limits: target.limits()? };
     let (now, mut registry, mut sources) = (unix_time_ms(), LibrarySync::new(options), Vec::new());
     for (number, layout) in layouts.into_iter().enumerate() {
         let (source, mut libraries) =
@@ -64,7 +65,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
                 }
                 ImportAction::Library(code) => libraries.add(code),
                 ImportAction::Skip(skip) => {
-                    report.skipped.add(skip, SkipOrigin::Snapshot(number))?;
+                    report.skipped.add(skip, SkipOrigin::RdbSnapshot(number))?;
                 }
             }
             Ok(())
@@ -78,7 +79,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     report.skipped.check_skips_allowed()?;
     report.skipped.flush()?;
     // Store function libraries first, so that the target's keys are untouched if it rejects a library.
-    registry.update_target(&mut target, &mut report.skipped)?;
+    registry.update_target_libraries(&mut target, &mut report.skipped)?;
     report.library_count = registry.stored_library_count();
     report.skipped.check_skips_allowed()?;
     if options.dry_run {
@@ -86,9 +87,9 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
     }
     report.may_have_written_keys = true;
     if options.flush {
-        target.clear(&SlotSet::full(), databases.selected())?;
+        target.clear(&SlotSet::full(), database_filter.selected())?;
     }
-    let expected = target.count_keys(databases).map(|before| before + report.imported_keys);
+    let expected = target.count_keys(database_filter).map(|before| before + report.imported_keys);
     for source in &sources {
         source.for_each_action("importing", selection, &mut report.progress, |selected| {
             match selected {
@@ -99,7 +100,10 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
         target.flush()?;
     }
     // Too few keys in the target need not mean eviction: some may have expired or overwritten others. So check each key.
-    if expected.zip(target.count_keys(databases)).is_none_or(|(expected, found)| found < expected) {
+    if expected
+        .zip(target.count_keys(database_filter))
+        .is_none_or(|(expected, found)| found < expected)
+    {
         check_nothing_evicted(&sources, selection, &mut target, &mut report.progress)?;
     }
     Ok(())
@@ -109,7 +113,7 @@ pub(super) fn import(options: &Options, report: &mut Report) -> Result<(), Failu
 fn check_nothing_evicted(
     sources: &[FileSource],
     selection: ImportFilter,
-    target: &mut Target,
+    target: &mut TargetCluster,
     progress: &mut ProgressPrinter,
 ) -> Result<(), Failure> {
     let (mut keys, mut bytes, mut absent) = (Vec::new(), 0, 0);

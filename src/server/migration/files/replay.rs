@@ -31,12 +31,12 @@ pub(super) struct AofReplay {
     /// Hashes of the key names that the AOF's commands use, in any database. These keys are loaded for the replay.
     aof_key_hashes: Set<u64>,
     /// Whether the replay needs all snapshot keys, because a command such as `SORT … BY` reads keys it does not name.
-    loads_all_keys: bool,
+    needs_all_snapshot_keys: bool,
     /// Maps each snapshot database to its number after all `SWAPDB`s, or to `None` if it was flushed.
     database_map: [Option<u8>; DATABASES as usize],
     selected_database: u64,
     /// A random prefix that marks a value as a placeholder for an unimportable key. An index into `skip_reasons` follows.
-    placeholder_prefix: [u8; 16],
+    skip_marker_prefix: [u8; 16],
     skip_reasons: Vec<SkipReason>,
 }
 
@@ -47,10 +47,10 @@ impl AofReplay {
             libraries: Libraries::default(),
             now_ms,
             aof_key_hashes: Set::default(),
-            loads_all_keys: false,
+            needs_all_snapshot_keys: false,
             database_map: std::array::from_fn(|database| u8::try_from(database).ok()),
             selected_database: 0,
-            placeholder_prefix: fastrand::u128(..).to_le_bytes(),
+            skip_marker_prefix: fastrand::u128(..).to_le_bytes(),
             skip_reasons: Vec::new(),
         }
     }
@@ -58,7 +58,7 @@ impl AofReplay {
     /// First pass over the AOF: records a command's keys, so that they are loaded from the snapshot for the replay.
     pub(super) fn record_command_keys(&mut self, words: Argv) {
         for words in translation::translate_command(words, self.now_ms) {
-            self.loads_all_keys |= translation::has_sort_patterns(&words);
+            self.needs_all_snapshot_keys |= translation::has_sort_patterns(&words);
             for key in translation::command_keys(&words) {
                 self.aof_key_hashes.insert(self.aof_key_hashes.hasher().hash_one(key.name));
             }
@@ -75,7 +75,7 @@ impl AofReplay {
             {
                 match IMPORT_ALL.select_key(database, key, value, expiry_ms) {
                     Ok(write) => self.store_key(&write, skipped)?,
-                    Err(skip) => self.set_placeholder(database, skip, expiry_ms, skipped)?,
+                    Err(skip) => self.set_skip_marker(database, skip, expiry_ms, skipped)?,
                 }
             }
             _ => {}
@@ -119,7 +119,7 @@ impl AofReplay {
             }
             (b"FUNCTION", _) => {
                 let applied = self.libraries.apply_command(&words);
-                applied.or_else(|skip| skipped.add(skip, SkipOrigin::LaterWrite))?;
+                applied.or_else(|skip| skipped.add(skip, SkipOrigin::WriteAfterSnapshot))?;
             }
             _ => {
                 for words in translation::translate_command(words, self.now_ms) {
@@ -137,7 +137,7 @@ impl AofReplay {
         self.libraries.clone()
     }
 
-    /// Returns a snapshot item with its database after the AOF replay; `None` if its key was replayed or flushed.
+    /// Updates an RDB item's database number to that after the AOF replay; `None` if its key was replayed or flushed.
     pub(super) fn keep_if_not_replayed(&self, mut item: Item) -> Option<Item> {
         if let Item::Key(Record { database, key, .. }) = &mut item
             && let Some(first) = ALL_DATABASES.find(*database)
@@ -155,9 +155,9 @@ impl AofReplay {
         mut visit: impl FnMut(ImportAction) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         self.machine.for_each_key(|record| {
-            // If an unimportable key's placeholder value has expired, the key counts as expired rather than skipped.
+            // A key that cannot be imported holds a placeholder value. Report it as skipped, unless it has expired anyway.
             if let Value::String(value) = &record.value
-                && let Some(reason) = self.decode_placeholder(value)
+                && let Some(reason) = self.decode_skip_marker(value)
                 && record.expiry_ms.is_none_or(|expiry| expiry > self.now_ms)
             {
                 let name = record.key.unwrap_or_default();
@@ -168,7 +168,7 @@ impl AofReplay {
     }
 
     fn holds_key(&self, key: &[u8]) -> bool {
-        self.loads_all_keys
+        self.needs_all_snapshot_keys
             || self.aof_key_hashes.contains(&self.aof_key_hashes.hasher().hash_one(key))
     }
 
@@ -179,7 +179,7 @@ impl AofReplay {
         let Err(refusal) = stored else { return Ok(()) };
         let skip =
             SkippedItem { reason: skip_reason(b"RESTORE", refusal), name: write.key.clone() };
-        self.set_placeholder(database, skip, expiry_ms, skipped)
+        self.set_skip_marker(database, skip, expiry_ms, skipped)
     }
 
     fn flush_database(&mut self, database: u8) {
@@ -202,17 +202,17 @@ impl AofReplay {
         let keys = translation::command_keys(words);
         let Err(reason) = self.execute(database, words, &keys) else { return Ok(()) };
         let written: Vec<_> = keys.iter().filter(|key| key.is_written).map(|it| it.name).collect();
-        // Report the failed command now, because it may have changed unknown keys that cannot be marked as skipped.
+        // Report the failed command itself if it may write unknown keys, which cannot be marked as skipped.
         if written.is_empty() || translation::command_spec(words).is_none() {
             let name = written.first().copied().or(words.get(1).map(Vec::as_slice));
             let skip =
                 SkippedItem { reason: reason.clone(), name: name.unwrap_or_default().to_vec() };
-            skipped.add(skip, SkipOrigin::LaterWrite)?;
+            skipped.add(skip, SkipOrigin::WriteAfterSnapshot)?;
         }
-        // Mark each written key as skipped with a placeholder value. It gets no expiry: the key may have been recreated.
+        // Mark each key that the command writes as skipped, with a placeholder. Give it no TTL: the key may be a new one.
         written.into_iter().try_for_each(|name| {
             let skip = SkippedItem { reason: reason.clone(), name: name.to_vec() };
-            self.set_placeholder(database, skip, None, skipped)
+            self.set_skip_marker(database, skip, None, skipped)
         })
     }
 
@@ -235,14 +235,15 @@ impl AofReplay {
         }
         // `SET … KEEPTTL` also depends on the old key, because a skipped key's placeholder value may lack the real expiry.
         if may_meet_placeholder
-            && (!ignores_key_value(command.id) || translation::keeps_expiry(words))
+            && (!is_value_agnostic_command(command.id) || translation::keeps_expiry(words))
         {
             for key in keys.iter().filter(|key| key.is_read) {
                 self.skip_reason_of_key(database, key.name).map_or(Ok(()), Err)?;
             }
         }
         match self.machine.execute(database, &call_of(words)) {
-            // `MOVE` failed because the destination holds a stale placeholder for an unimportable key.
+            // `MOVE` did nothing, because the target database still has the dummy that stands in for a key that was
+            // skipped.
             Ok(reply) if may_meet_placeholder && command.id == Id::MOVE && reply == b":0\r\n" => {
                 Err(SkipReason::ReplayFailed(name()))
             }
@@ -260,15 +261,15 @@ impl AofReplay {
         if let Some((database, key)) = translation::move_or_copy_target(words)
             && let Some(database) = ALL_DATABASES.find(database.cast_unsigned())
         {
-            return self.set_placeholder(database, skip(key), None, skipped);
+            return self.set_skip_marker(database, skip(key), None, skipped);
         }
         let keys = translation::command_keys(words);
         let mut written = keys.iter().filter(|key| key.is_written && words[0] != b"DEL");
-        written.try_for_each(|key| skipped.add(skip(key.name), SkipOrigin::LaterWrite))
+        written.try_for_each(|key| skipped.add(skip(key.name), SkipOrigin::WriteAfterSnapshot))
     }
 
     /// Marks an unimportable key by storing a placeholder value. If that fails, reports the key as skipped at once.
-    fn set_placeholder(
+    fn set_skip_marker(
         &mut self,
         database: u8,
         skip: SkippedItem,
@@ -281,33 +282,35 @@ impl AofReplay {
             self.skip_reasons.len() - 1
         });
         let content =
-            KeyContent::String([&self.placeholder_prefix[..], &number.to_le_bytes()].concat());
+            KeyContent::String([&self.skip_marker_prefix[..], &number.to_le_bytes()].concat());
         let write = KeyWrite { database, key: skip.name.clone(), content, expiry_ms };
         let is_held = write.commands().all(|call| self.machine.execute(database, &call).is_ok());
-        if is_held { Ok(()) } else { skipped.add(skip, SkipOrigin::LaterWrite) }
+        if is_held { Ok(()) } else { skipped.add(skip, SkipOrigin::WriteAfterSnapshot) }
     }
 
     fn skip_reason_of_key(&mut self, database: u8, key: &[u8]) -> Option<SkipReason> {
         let reply =
             self.machine.execute(database, &call_of([b"GETRANGE", key, b"0", b"31"])).ok()?;
         let start = reply.iter().position(|&byte| byte == b'\n')? + 1;
-        self.decode_placeholder(reply[start..].strip_suffix(b"\r\n")?)
+        self.decode_skip_marker(reply[start..].strip_suffix(b"\r\n")?)
     }
 
-    fn decode_placeholder(&self, value: &[u8]) -> Option<SkipReason> {
+    fn decode_skip_marker(&self, value: &[u8]) -> Option<SkipReason> {
         let number =
-            usize::from_le_bytes(value.strip_prefix(&self.placeholder_prefix)?.try_into().ok()?);
+            usize::from_le_bytes(value.strip_prefix(&self.skip_marker_prefix)?.try_into().ok()?);
         self.skip_reasons.get(number).cloned()
     }
 }
 
 const ALL_DATABASES: DatabaseFilter = DatabaseFilter(None);
 /// A filter that accepts all data that the local state machine can hold. The target cluster may support less.
-pub(super) const IMPORT_ALL: ImportFilter =
-    ImportFilter { databases: ALL_DATABASES, limits: TargetLimits::NEWEST_VERSION };
+pub(super) const IMPORT_ALL: ImportFilter = ImportFilter {
+    database_filter: ALL_DATABASES,
+    target_limits: TargetLimits::FOR_NEWEST_VERSION,
+};
 
-/// Returns whether a command ignores the key's value, and so also works on an unimportable key's placeholder.
-const fn ignores_key_value(id: Id) -> bool {
+/// Whether a command ignores the key's value, so that it can be replayed even if the value cannot be imported.
+const fn is_value_agnostic_command(id: Id) -> bool {
     matches!(id, Id::COPY | Id::DEL | Id::MOVE | Id::RENAME | Id::SET)
         || matches!(id, Id::EXPIRE | Id::EXPIREAT | Id::PERSIST | Id::PEXPIRE | Id::PEXPIREAT)
 }
@@ -315,7 +318,7 @@ const fn ignores_key_value(id: Id) -> bool {
 fn skip_reason(command: &[u8], refusal: ReplayError) -> SkipReason {
     match refusal {
         ReplayError::TooLarge => {
-            SkipReason::ValueTooLarge(TargetLimits::NEWEST_VERSION.value_bytes_max)
+            SkipReason::ValueTooLarge(TargetLimits::FOR_NEWEST_VERSION.value_bytes_max)
         }
         ReplayError::CommandFailed(error) => {
             SkipReason::ReplayFailed(format!("{} ({error})", command.escape_ascii()))

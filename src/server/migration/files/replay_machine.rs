@@ -46,7 +46,7 @@ impl ReplayMachine {
         let (scope, flush) = (Scope::of(database), call_of(["FLUSHSLOT"]));
         let count = scope.around(&call_of(["COUNTSLOTS", &SLOT_COUNT.to_string()]));
         let (_, counts) =
-            self.state_machine.call(Slot::default(), &count).expect("it has all slots");
+            self.state_machine.run_read(Slot::default(), &count).expect("it has all slots");
         let Some(Reply::Array(mut parts)) = Reply::read(&counts) else { panic!("{counts:?}") };
         let Some(Reply::Array(slots)) = parts.pop() else { panic!("{counts:?}") };
         for slot in slots.iter().filter_map(parse_slot) {
@@ -63,7 +63,7 @@ impl ReplayMachine {
         let image = self.state_machine.backup_view();
         for slot in Slot::all().filter(|&slot| image.content_hash(slot) != 0) {
             let (mut content, mut pieces) = (SlotContent::new(slot), image.slot_chunks(slot, None));
-            while let Some(piece) = pieces.next_piece(EXPORT_CHUNK_BYTES) {
+            while let Some(piece) = pieces.next_chunk(EXPORT_CHUNK_BYTES) {
                 content.apply(&piece).expect("the piece never left this process");
             }
             for database in content.databases() {
@@ -90,7 +90,7 @@ impl ReplayMachine {
         scope: Scope,
         call: &[u8],
     ) -> Result<Vec<u8>, ReplayError> {
-        const REPLY_PREFIX_BYTES: usize = 256;
+        const INSPECTED_REPLY_BYTES: usize = 256;
         self.commands_executed += 1;
         let (index, sequence) =
             (Index(self.commands_executed + 1), Sequence(self.commands_executed));
@@ -100,14 +100,14 @@ impl ReplayMachine {
             self.state_machine.begin_batch(self.session, sequence).expect("no time passes");
         batch.set_chunk_owner(Some(Owner::default()));
         let answer =
-            batch.apply(Position { index, position: 0 }, Some(Command { sequence, operation }));
+            batch.apply(Position { index, within_entry: 0 }, Some(Command { sequence, operation }));
         self.state_machine.free_dropped_keys(usize::MAX);
         let reply = answer.reply.as_deref().unwrap_or_default();
         // Drop a large reply, such as a popped element, or it would stay buffered in the state machine.
         if let Some(Handle { token, .. }) = Handle::read(reply) {
             return self.execute_in_slot(slot, Scope::default(), &Stage::Drop(&token).to_call());
         }
-        match (answer.status, &reply[..reply.len().min(REPLY_PREFIX_BYTES)]) {
+        match (answer.status, &reply[..reply.len().min(INSPECTED_REPLY_BYTES)]) {
             (Status::Ok, [b'-', error @ ..]) => {
                 Err(ReplayError::CommandFailed(error.trim_ascii().escape_ascii().to_string()))
             }

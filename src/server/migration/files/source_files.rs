@@ -24,8 +24,8 @@ pub(super) struct SourceFiles {
 }
 
 impl SourceFiles {
-    /// Opens a file that no manifest lists. Rejects files named like those of a multi-part AOF. The name is checked
-    /// because a replica may use its primary's snapshot as an AOF base without marking it as one.
+    /// Opens a standalone RDB or AOF file. Rejects a part of a multi-part AOF by its file name, because the contents
+    /// may not tell: a Redis replica can reuse its primary's plain RDB file as its AOF base.
     pub(super) fn from_file(path: &Path) -> Result<Self, Failure> {
         let (part, name) = (InputFile::open(path)?, path.to_string_lossy());
         if [".base.rdb", ".base.aof", ".incr.aof"].iter().any(|end| name.ends_with(end))

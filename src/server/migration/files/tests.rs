@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use sunstar_rdb::{Collection, Item, Record, Type, TypeName, Value};
 
-use super::commands::{Argv, log_commands};
+use super::commands::{Argv, parse_aof_commands};
 use super::manifest::parse_manifest_entries;
 use super::replay::{AofReplay, IMPORT_ALL};
 use super::translation::translate_command;
@@ -126,16 +126,16 @@ fn a_large_hash_is_rebuilt_with_its_deadlines() {
     let mut hash = Collection::new(Type::Hash);
     for number in 0..9_000_u64 {
         let deadline = number % 3 * (NOW_MS.cast_unsigned() + number);
-        hash.push_expiring(number.to_string().as_bytes(), &[7; 30], deadline);
+        hash.push_field_with_expiry(number.to_string().as_bytes(), &[7; 30], deadline);
     }
     let fields = |hash: &Collection| -> BTreeSet<_> {
         hash.elements().map(|it| it.map(<[u8]>::to_vec)).zip(hash.field_expiries()).collect()
     };
     let calls = crate::collections::to_commands(b"h", &hash, None);
-    assert_eq!(fields(&collection_after(calls)), fields(&hash));
+    assert_eq!(fields(&replay_into_collection(calls)), fields(&hash));
 }
 
-fn collection_after(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
+fn replay_into_collection(calls: impl Iterator<Item = Vec<u8>>) -> Collection {
     let (mut machine, mut found) = (super::replay_machine::ReplayMachine::new(), None);
     calls.for_each(|call| _ = machine.execute(0, &call).unwrap());
     let keep = |record: Record| {
@@ -153,10 +153,10 @@ fn a_large_stream_is_rebuilt_with_all_that_is_pending() {
                 XCLAIM s g d 0 3;XNACK s g FATAL IDS 2 7 6;XDEL s 4 9;XTRIM s MINID 3;XGROUP CREATE s h $";
     let additions = (1..10).map(|id| format!("XADD s {id} f {}", "x".repeat(90_000)));
     let lines = additions.chain(rest.split(';').map(str::to_owned));
-    let stream = collection_after(lines.map(|it| sunstar_base::call::call_of(it.split(' '))));
+    let stream = replay_into_collection(lines.map(|it| sunstar_base::call::call_of(it.split(' '))));
     let calls: Vec<_> = crate::collections::to_commands(b"s", &stream, None).collect();
     assert!(calls.len() > 2 && stream.stream_state().groups[0].pending.len() == 9);
-    let copy = collection_after(calls.into_iter());
+    let copy = replay_into_collection(calls.into_iter());
     assert_eq!(copy.stream_state(), stream.stream_state());
     assert!(copy.elements().eq(stream.elements()));
 }
@@ -218,11 +218,13 @@ fn a_log_that_is_cut_anywhere_ends_with_its_last_whole_transaction() {
     let ends = [0, 1, 2, 3].map(|count| pieces[..count].concat().len());
     for cut in 0..=log.len() {
         let whole = ends.into_iter().rfind(|&end| end <= cut).unwrap();
-        assert_eq!(log_commands(&log.as_bytes()[..cut]).unwrap().1, whole as u64, "cut at {cut}");
+        let parsed_bytes = parse_aof_commands(&log.as_bytes()[..cut]).unwrap().1;
+        assert_eq!(parsed_bytes, whole as u64, "cut at {cut}");
     }
-    assert_eq!(log_commands(log.as_bytes()).unwrap().0, ["DEL \r\n", "INCR a"].map(split_words));
+    let commands = parse_aof_commands(log.as_bytes()).unwrap().0;
+    assert_eq!(commands, ["DEL \r\n", "INCR a"].map(split_words));
     for damaged in ["\0\0\0", "*0\r\n", "*1\r\n$-1\r\n", "*1\r\n$1\r\nabc", "*1\n"] {
-        assert_eq!(log_commands(damaged.as_bytes()), None, "{damaged:?}");
+        assert_eq!(parse_aof_commands(damaged.as_bytes()), None, "{damaged:?}");
     }
 }
 

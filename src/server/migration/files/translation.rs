@@ -17,7 +17,7 @@ pub(super) struct KeyAccess<'a> {
     pub(super) is_read: bool,
 }
 
-/// Translates an AOF command into equivalent commands for the replay's state machine, whose clock is frozen at 0.
+/// Translates an AOF command into commands that Sunstar supports. They are replayed with the clock stopped at 0.
 pub(super) fn translate_command(mut words: Argv, now_ms: i64) -> Vec<Argv> {
     match &words[0][..] {
         // Drop commands that change no key data. The producer state of `XADD … IDMP` is not imported from snapshots either.
@@ -28,11 +28,13 @@ pub(super) fn translate_command(mut words: Argv, now_ms: i64) -> Vec<Argv> {
         b"DEL" | b"UNLINK" => {
             return words.drain(1..).map(|key| vec![b"DEL".into(), key]).collect();
         }
-        b"MSET" if words.len() % 2 == 1 => return split_into_sets(words.split_off(1), &[], now_ms),
+        b"MSET" if words.len() % 2 == 1 => {
+            return split_into_set_commands(words.split_off(1), &[], now_ms);
+        }
         b"MSETEX" if let Some(end) = msetex_options_start(&words) => {
             let mut options = words.split_off(end);
             options.retain(|word| !matches_any(word, &["NX", "XX"]));
-            return split_into_sets(words.split_off(2), &options, now_ms);
+            return split_into_set_commands(words.split_off(2), &options, now_ms);
         }
         b"SET" if let Some(at) = find_option(&words, 3, &["IFEQ", "IFNE", "IFDEQ", "IFDNE"]) => {
             words.drain(at..words.len().min(at + 2));
@@ -93,7 +95,7 @@ pub(super) fn move_or_copy_target(words: &Argv) -> Option<(i64, &[u8])> {
     Some((decimal::read(database)?, key))
 }
 
-fn split_into_sets(pairs: Argv, options: &[Vec<u8>], now_ms: i64) -> Vec<Argv> {
+fn split_into_set_commands(pairs: Argv, options: &[Vec<u8>], now_ms: i64) -> Vec<Argv> {
     let mut words = pairs.into_iter();
     let next = || {
         let mut set = vec![b"SET".into(), words.next()?, words.next()?];
@@ -110,9 +112,10 @@ fn msetex_options_start(words: &Argv) -> Option<usize> {
     (count < words.len() / 2).then(|| 2 + 2 * count)
 }
 
-/// Removes `IDMP`, `IDMPAUTO`, and the `LIMIT` that Redis leaves when it logs an approximate trim as an exact one.
+/// Strips options from a logged stream command: `IDMP`, `IDMPAUTO`, and a `LIMIT` left over when Redis logged `~` as an
+/// exact trim.
 ///
-/// Returns whether the command is a duplicate `XADD … IDMP`, which has no effect and is logged with `*` as its ID.
+/// Returns whether it is an `XADD … IDMP` that Redis ignored as a duplicate, and so logged with the ID `*`.
 fn drop_stream_options(words: &mut Argv) -> bool {
     let (mut at, mut is_approximate, mut has_producer) = (2, false, false);
     while let Some(word) = words.get(at) {

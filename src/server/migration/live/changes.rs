@@ -21,21 +21,21 @@ pub(super) enum KeyState {
 /// Changes not yet applied to the target. They are kept across reconnects, since the stream resumes after them.
 #[derive(Default)]
 pub(super) struct PendingChanges {
-    databases: DatabaseFilter,
+    database_filter: DatabaseFilter,
     /// The database that the replication stream has selected.
     pub(super) current_db: u64,
     /// The databases that were flushed before the pending key changes.
     pub(super) flushed_dbs: BTreeSet<u8>,
     /// The new state of each changed key, by database and name. `None` if it must be read from the source.
     pub(super) key_states: BTreeMap<(u8, Vec<u8>), Option<KeyState>>,
-    pub(super) skipped: Vec<SkippedItem>,
+    pub(super) skipped_items: Vec<SkippedItem>,
     /// The total size of the commands added since the last `clear`.
     command_bytes: usize,
 }
 
 impl PendingChanges {
-    pub(super) fn new(databases: DatabaseFilter) -> Self {
-        Self { databases, ..Self::default() }
+    pub(super) fn new(database_filter: DatabaseFilter) -> Self {
+        Self { database_filter, ..Self::default() }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -43,7 +43,7 @@ impl PendingChanges {
     }
 
     pub(super) fn clear(&mut self) {
-        *self = Self { current_db: self.current_db, ..Self::new(self.databases) };
+        *self = Self { current_db: self.current_db, ..Self::new(self.database_filter) };
     }
 
     /// Records a replicated command, and returns whether it is a write. Calls `keys` to get its keys if needed.
@@ -73,13 +73,13 @@ impl PendingChanges {
                 self.current_db = database(selected)?;
                 return Ok(false);
             }
-            (Some(Id::SET), &[key, value]) => self.record_set(key, value, None),
+            (Some(Id::SET), &[key, value]) => self.record_set_command(key, value, None),
             (Some(Id::SET), &[key, value, b"PXAT", expiry]) => {
-                self.record_set(key, value, Some(number(expiry)?));
+                self.record_set_command(key, value, Some(number(expiry)?));
             }
             (Some(Id::MSET), pairs) => {
                 for [key, value] in pairs.as_chunks::<2>().0 {
-                    self.record_set(key, value, None);
+                    self.record_set_command(key, value, None);
                 }
             }
             (Some(Id::DEL | Id::UNLINK), keys) => {
@@ -96,13 +96,13 @@ impl PendingChanges {
                 self.record_key_state(to.map_or(Ok(here), |pair| database(pair[1]))?, key, None);
             }
             (Some(Id::FLUSHDB), _) => {
-                self.databases.find(here).into_iter().for_each(|it| self.record_flushdb(it));
+                self.database_filter.find(here).into_iter().for_each(|it| self.record_flushdb(it));
             }
             (Some(Id::FLUSHALL), _) => {
-                self.databases.selected().for_each(|it| self.record_flushdb(it));
+                self.database_filter.selected().for_each(|it| self.record_flushdb(it));
             }
             (Some(Id::SWAPDB), &[one, other])
-                if [database(one)?, database(other)?].map(|it| self.databases.find(it))
+                if [database(one)?, database(other)?].map(|it| self.database_filter.find(it))
                     == [None; 2] => {}
             // `FUNCTION` changes no key. Function libraries are tracked separately.
             (Some(Id::FUNCTION), _) => {}
@@ -119,7 +119,7 @@ impl PendingChanges {
     /// Records a keyspace event. Even a removed key is reread, since the event of its re-creation may have been lost.
     pub(super) fn add_keyspace_event(&mut self, database: u64, key: &[u8], is_removal: bool) {
         self.command_bytes += key.len();
-        if !is_removal || self.databases.find(database).is_some() {
+        if !is_removal || self.database_filter.find(database).is_some() {
             self.record_key_state(database, key, None);
         }
     }
@@ -129,17 +129,17 @@ impl PendingChanges {
         self.key_states.retain(|(own, _), _| *own != database);
     }
 
-    fn record_set(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
+    fn record_set_command(&mut self, key: &[u8], value: &[u8], expiry_ms: Option<i64>) {
         let value = Value::String(value.to_vec());
         self.record_key_state(self.current_db, key, Some(KeyState::Present { value, expiry_ms }));
     }
 
     fn record_key_state(&mut self, database: u64, key: &[u8], state: Option<KeyState>) {
-        if let Some(database) = self.databases.find(database) {
+        if let Some(database) = self.database_filter.find(database) {
             self.key_states.insert((database, key.to_vec()), state);
         } else if state != Some(KeyState::Absent) {
             let reason = SkipReason::OtherDatabase(database);
-            self.skipped.push(SkippedItem { reason, name: key.to_vec() });
+            self.skipped_items.push(SkippedItem { reason, name: key.to_vec() });
         }
     }
 }
@@ -183,7 +183,7 @@ mod tests {
         let keys: Vec<_> = changes.key_states.into_keys().collect();
         assert_eq!(keys, [(0, b"c".into()), (0, b"d".into())]);
         let reason = SkipReason::OtherDatabase(1);
-        assert_eq!(changes.skipped, [SkippedItem { reason, name: b"a".into() }]);
+        assert_eq!(changes.skipped_items, [SkippedItem { reason, name: b"a".into() }]);
     }
 
     #[test]
@@ -194,7 +194,7 @@ mod tests {
         let keys = [(0, b"a".into()), (1, b"b".into()), (2, b"a".into())];
         assert_eq!(changes.key_states.into_keys().collect::<Vec<_>>(), keys);
         let reason = SkipReason::OtherDatabase(16);
-        assert_eq!(changes.skipped, [SkippedItem { reason, name: b"c".into() }]);
+        assert_eq!(changes.skipped_items, [SkippedItem { reason, name: b"c".into() }]);
     }
 
     #[test]

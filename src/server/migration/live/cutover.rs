@@ -16,35 +16,36 @@ pub(super) const MIN_REPLICAS_TO_BLOCK_WRITES: i64 = 999;
 
 /// The phase that the import enters once it has applied all of the source's current data.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum CaughtUpPhase {
+pub(super) enum PhaseOnceCaughtUp {
     Following,
     /// The user has asked to finish the import.
     Finished,
-    WritesBlocked,
+    SourceWritesBlocked,
 }
 
 pub(super) struct CutoverMonitor {
-    role: Role,
+    source_role: Role,
     /// A connection to the source's primary, if the source is a replica and the same credentials work.
     primary: Option<Connection>,
-    /// Whether the connection to the source's primary has broken. The replication link to the source is then kept open,
-    /// because a replica without a primary accepts no new link.
+    /// Whether the source is a Redis replica whose primary is no longer reachable. The import then keeps its
+    /// replication connection open, because such a replica would refuse a new one.
     pub(super) has_lost_primary: bool,
     endpoint: Endpoint,
     /// The import's next phase, and the replication offset that a source replica must reach first. The offset is read
     /// from its primary only once, because replication pings keep raising it.
-    awaited_offset: Option<(CaughtUpPhase, u64)>,
+    awaited_offset: Option<(PhaseOnceCaughtUp, u64)>,
 }
 
 impl CutoverMonitor {
     pub(super) fn open(
         source: &mut Connection,
         endpoint: &Endpoint,
-        role: Role,
+        source_role: Role,
     ) -> LiveResult<Self> {
-        let info = if role == Role::Replica { source.info("replication")? } else { String::new() };
+        let info =
+            if source_role == Role::Replica { source.info("replication")? } else { String::new() };
         let (primary, endpoint) = (connect_to_primary(&info, endpoint), endpoint.clone());
-        Ok(Self { role, primary, has_lost_primary: false, endpoint, awaited_offset: None })
+        Ok(Self { source_role, primary, has_lost_primary: false, endpoint, awaited_offset: None })
     }
 
     /// Returns why the import cannot detect that the source rejects writes, or `None` if it can.
@@ -52,7 +53,7 @@ impl CutoverMonitor {
         &mut self,
         source: &mut Connection,
     ) -> LiveResult<Option<&'static str>> {
-        let (connection, refusal) = match (self.role, &mut self.primary) {
+        let (connection, refusal) = match (self.source_role, &mut self.primary) {
             (Role::Primary, _) => (source, "refuses CONFIG GET"),
             (_, Some(primary)) => (primary, "is a replica whose primary refuses CONFIG GET"),
             (Role::Replica, None) => return Ok(Some("is a replica whose primary is out of reach")),
@@ -61,28 +62,30 @@ impl CutoverMonitor {
         Ok(rejects_writes(connection)?.is_none().then_some(refusal))
     }
 
-    pub(super) fn caught_up_phase(
+    pub(super) fn phase_once_caught_up(
         &mut self,
         source: &mut Connection,
         finish: bool,
-    ) -> LiveResult<CaughtUpPhase> {
-        let unfenced = if finish { CaughtUpPhase::Finished } else { CaughtUpPhase::Following };
+    ) -> LiveResult<PhaseOnceCaughtUp> {
+        let unfenced =
+            if finish { PhaseOnceCaughtUp::Finished } else { PhaseOnceCaughtUp::Following };
         let goal_of = |primary: &mut Connection| {
-            rejects_writes(primary)
-                .map(|it| if it == Some(true) { CaughtUpPhase::WritesBlocked } else { unfenced })
+            rejects_writes(primary).map(|it| {
+                if it == Some(true) { PhaseOnceCaughtUp::SourceWritesBlocked } else { unfenced }
+            })
         };
         if self.has_lost_primary {
             self.primary = connect_to_primary(&source.info("replication")?, &self.endpoint);
             self.has_lost_primary = self.primary.is_none();
         }
         let Some(primary) = &mut self.primary else {
-            return if self.role == Role::Primary { goal_of(source) } else { Ok(unfenced) };
+            return if self.source_role == Role::Primary { goal_of(source) } else { Ok(unfenced) };
         };
         let (goal, primary_info) =
             match goal_of(primary).and_then(|goal| Ok((goal, primary.info("replication")?))) {
                 Err(LiveError::Transient(_) | LiveError::PrimaryLost(_)) => {
                     (self.primary, self.has_lost_primary, self.awaited_offset) = (None, true, None);
-                    return Ok(CaughtUpPhase::Following);
+                    return Ok(PhaseOnceCaughtUp::Following);
                 }
                 answers => answers?,
             };
@@ -92,7 +95,7 @@ impl CutoverMonitor {
         };
         self.awaited_offset.take_if(|(earlier, _)| *earlier != goal);
         let (_, end) = *self.awaited_offset.get_or_insert((goal, written));
-        Ok(if received >= end { goal } else { CaughtUpPhase::Following })
+        Ok(if received >= end { goal } else { PhaseOnceCaughtUp::Following })
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) type LiveResult<T> = Result<T, LiveError>;
 pub(super) enum LiveError {
     /// A temporary error that reconnecting may fix.
     Transient(String),
-    /// A transient error from a replica that has lost its primary. The message already suggests `--flush`.
+    /// The source Redis is a replica that has lost its primary, perhaps briefly. The text suggests `--flush` already.
     PrimaryLost(String),
     Permanent(String),
     /// The source has changed in a way that the import cannot follow. The message already suggests `--flush`.
@@ -72,7 +72,7 @@ impl LiveError {
             }
             Self::Other(failure) => failure,
         };
-        if names_flush { failure.mark_cleanup_hint() } else { failure }
+        if names_flush { failure.mark_has_cleanup_hint() } else { failure }
     }
 }
 

@@ -30,21 +30,22 @@ enum KeyInfo {
     OtherType,
 }
 
-const DUMMY_KEY: &str = "sunstar:import";
+const PERMISSION_PROBE_KEY: &str = "sunstar:import";
 
 /// The size assumed for a hash, list or other collection when limiting the bytes fetched in one batch.
 const ASSUMED_COLLECTION_BYTES: usize = 16 << 10;
 
 impl KeyFetcher {
     pub(super) fn new(mut source: Connection) -> LiveResult<Self> {
-        let has_pexpiretime = !is_command_denied(&source.try_call(&["PEXPIRETIME", DUMMY_KEY])?);
+        let has_pexpiretime =
+            !is_command_denied(&source.try_call(&["PEXPIRETIME", PERMISSION_PROBE_KEY])?);
         Ok(Self { source, has_pexpiretime, selected_database: 0 })
     }
 
     /// Fails if the source denies a command that [`fetch`](Self::fetch) needs. Other errors, such as `MOVED`, are ignored.
     pub(super) fn check_permissions(&mut self, selects: bool) -> LiveResult<()> {
-        let on_key =
-            ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()].map(|it| [it, DUMMY_KEY]);
+        let on_key = ["STRLEN", "TYPE", "GET", "DUMP", self.expiry_command()]
+            .map(|it| [it, PERMISSION_PROBE_KEY]);
         for command in on_key.into_iter().chain(selects.then_some(["SELECT", "0"])) {
             let reply = self.source.try_call(&command)?;
             let code = ErrorCode::from_reply(&reply);
@@ -100,11 +101,11 @@ impl KeyFetcher {
             reply => Err(LiveError::bad_reply("STRLEN", &reply)),
         };
         let mut probes: Vec<_> = keys.iter().map(probe).collect::<Result<_, _>>()?;
-        self.find_collections(keys, &mut probes)?;
+        self.detect_collection_keys(keys, &mut probes)?;
         Ok(probes)
     }
 
-    fn find_collections(&mut self, keys: &[&[u8]], probes: &mut [KeyInfo]) -> LiveResult<()> {
+    fn detect_collection_keys(&mut self, keys: &[&[u8]], probes: &mut [KeyInfo]) -> LiveResult<()> {
         let others: Vec<_> =
             keys.iter().zip(probes).filter(|(_, it)| matches!(it, KeyInfo::OtherType)).collect();
         for (key, _) in &others {

@@ -1,8 +1,8 @@
-//! Detects whether a source database may have been flushed. A flush causes no events, and Redis 8.8 does not even count
-//! one whose client disconnects before the reply.
+//! Detects whether a source database may have been flushed. A flush emits no keyspace events, and Redis 8.8 does not
+//! even count it in its statistics if the client disconnects before the reply.
 //!
-//! From time to time the follower lists some keys of each database. A key that is in two listings in a row, with no
-//! event since the first, is a *witness*: after a flush, only a write could have brought it back.
+//! So the import regularly samples each database's keys. A key that is in two samples in a row, with no event since
+//! the first, is a *witness* that there was no flush: only a write, which emits an event, could have brought it back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ pub(super) type KeySample = BTreeMap<u8, BTreeSet<Vec<u8>>>;
 
 #[derive(Default)]
 pub(super) struct FlushDetector {
-    /// The previous sample of keys, minus those with keyspace events since. Every database with an event has an entry.
+    /// The previous sample of keys. A keyspace event removes its key, and adds its database if that is missing.
     older_sample: KeySample,
     newer_sample: KeySample,
     /// The databases for which a flush since the start of the copy cannot be ruled out.
@@ -29,8 +29,8 @@ impl FlushDetector {
         }
     }
 
-    /// Marks a database as possibly flushed if its last two key samples are disjoint. Call this after each new sample,
-    /// once the earlier keyspace events are recorded.
+    /// Marks a database as possibly flushed if its last two samples of keys have no key in common. Call this after each
+    /// new sample, once the keyspace events that preceded it are recorded.
     pub(super) fn compare_samples(&mut self) {
         for (database, keys) in &self.older_sample {
             if self.newer_sample.get(database).is_none_or(|latest| latest.is_disjoint(keys)) {

@@ -18,7 +18,7 @@ use sunstar_rdb::Item;
 
 use super::changes::{KeyState, PendingChanges};
 use super::connection::{Connection, IDLE_TIMEOUT};
-use super::cutover::{CaughtUpPhase, CutoverMonitor, manual_cutover_hint};
+use super::cutover::{CutoverMonitor, PhaseOnceCaughtUp, manual_cutover_hint};
 use super::error::{LiveError, LiveResult};
 use super::fetch::KeyFetcher;
 use super::key_positions::KeyPositions;
@@ -28,7 +28,7 @@ use crate::libraries::Libraries;
 use crate::options::Options;
 use crate::selection::{ImportAction, ImportFilter};
 use crate::skipped::{SkipOrigin, SkipReason, SkippedItem};
-use crate::target::{KeyContent, KeyWrite, Target};
+use crate::target::{KeyContent, KeyWrite, TargetCluster};
 
 /// How long the source's key changes are batched before they are written to the target cluster.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,7 +59,7 @@ pub(super) struct ImportJob {
 pub(super) enum FollowerEvent {
     /// A new snapshot of the source has started, which replaces any earlier one.
     SnapshotStarted,
-    Skipped(SkippedItem, SkipOrigin),
+    ItemSkipped(SkippedItem, SkipOrigin),
     FunctionLibraries(Libraries),
     Status(FollowerStatus),
     Failed(Failure),
@@ -81,7 +81,7 @@ pub(super) enum ImportPhase {
     Connecting,
     Checking,
     /// The source primary's snapshot has been validated, and the import waits for `ImportJob::may_write`.
-    ReadyToWrite,
+    AwaitingWriteApproval,
     Copying,
     CatchingUp,
     /// The import has caught up with the source primary, and applies its changes as they arrive.
@@ -92,43 +92,43 @@ pub(super) enum ImportPhase {
     SourceWritesBlocked,
 }
 
-impl From<CaughtUpPhase> for ImportPhase {
-    fn from(goal: CaughtUpPhase) -> Self {
+impl From<PhaseOnceCaughtUp> for ImportPhase {
+    fn from(goal: PhaseOnceCaughtUp) -> Self {
         match goal {
-            CaughtUpPhase::Following => Self::Following,
-            CaughtUpPhase::Finished => Self::Finished,
-            CaughtUpPhase::WritesBlocked => Self::SourceWritesBlocked,
+            PhaseOnceCaughtUp::Following => Self::Following,
+            PhaseOnceCaughtUp::Finished => Self::Finished,
+            PhaseOnceCaughtUp::SourceWritesBlocked => Self::SourceWritesBlocked,
         }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ImportPass {
+enum CheckOrWriteMode {
     Checking,
     Writing,
     CheckAndWrite,
 }
 
-impl ImportPass {
+impl CheckOrWriteMode {
     fn phase(self) -> ImportPhase {
         if self == Self::Checking { ImportPhase::Checking } else { ImportPhase::Copying }
     }
 }
 
 pub(super) struct Follower<'a> {
-    job: &'a ImportJob,
+    import_job: &'a ImportJob,
     shard_index: usize,
     shard: &'a Shard,
     event_sender: &'a SyncSender<(usize, FollowerEvent)>,
-    target: Target,
+    target: TargetCluster,
     status: FollowerStatus,
     libraries: Libraries,
     /// Whether the import has already reported that this source primary denies `FUNCTION LIST`.
     function_list_denied: bool,
     /// Whether the source primary is copied with `SCAN` instead of through replication.
     uses_scan: bool,
-    /// The last reason shown to the user for why the import cannot detect that the source rejects writes.
-    cutover_warning: Option<&'static str>,
+    /// The last warning shown about why the import cannot tell when the source Redis stops accepting writes.
+    last_cutover_warning: Option<&'static str>,
     /// The replication ID of the first snapshot or, with `SCAN`, the server's `run_id`.
     source_id: Option<String>,
     /// The replication offset up to which all writes are applied or buffered. `None` until a snapshot is loaded.
@@ -146,14 +146,14 @@ pub(super) struct Follower<'a> {
 impl Follower<'_> {
     /// Replicates the source shard at `shard_index` to the target until the import stops or fails.
     pub(super) fn run(
-        job: &ImportJob,
+        import_job: &ImportJob,
         shard_index: usize,
         event_sender: &SyncSender<(usize, FollowerEvent)>,
     ) {
-        let outcome = Target::connect(&job.options).and_then(|target| {
-            let (shard, clock) = (&job.topology.shards[shard_index], Clock::new());
+        let outcome = TargetCluster::connect(&import_job.options).and_then(|target| {
+            let (shard, clock) = (&import_job.topology.shards[shard_index], Clock::new());
             let mut follower = Follower {
-                job,
+                import_job,
                 shard_index,
                 shard,
                 event_sender,
@@ -161,8 +161,8 @@ impl Follower<'_> {
                 status: FollowerStatus::default(),
                 libraries: Libraries::default(),
                 function_list_denied: false,
-                uses_scan: job.options.scan || job.topology.role == Role::Unknown,
-                cutover_warning: None,
+                uses_scan: import_job.options.scan || import_job.topology.role == Role::Unknown,
+                last_cutover_warning: None,
                 source_id: None,
                 replication_offset: None,
                 full_sync_count: 0,
@@ -181,7 +181,7 @@ impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between attempts to connect")]
     fn replicate_with_retries(&mut self) -> LiveResult<()> {
         let (mut changes, mut last_cause) =
-            (PendingChanges::new(self.job.filter.databases), String::new());
+            (PendingChanges::new(self.import_job.filter.database_filter), String::new());
         loop {
             let cause = match self.replicate(&mut changes) {
                 Err(LiveError::Transient(cause) | LiveError::PrimaryLost(cause))
@@ -223,11 +223,11 @@ impl Follower<'_> {
             return Err(source_replaced_error());
         }
         if link.has_snapshot {
-            *changes = PendingChanges::new(self.job.filter.databases);
+            *changes = PendingChanges::new(self.import_job.filter.database_filter);
             self.copy_snapshot(&mut link)?;
             changes.current_db = link.initial_database;
         }
-        if self.job.options.dry_run {
+        if self.import_job.options.dry_run {
             self.enter_phase(ImportPhase::Finished);
             return Ok(());
         }
@@ -240,17 +240,17 @@ impl Follower<'_> {
         let source = &mut fetcher.source;
         self.verify_source(source)?;
         let mut cutover =
-            CutoverMonitor::open(source, &self.shard.primary, self.job.topology.role)?;
+            CutoverMonitor::open(source, &self.shard.primary, self.import_job.topology.role)?;
         self.warn_if_manual_cutover(&mut cutover, source)?;
         let info = source.info("keyspace")?;
         let keys_in = |database| {
             let sizes = info_field(&info, &format!("db{database}"))?.strip_prefix("keys=")?;
             sizes.split(',').next()?.parse::<u64>().ok()
         };
-        let databases = self.job.filter.databases;
+        let databases = self.import_job.filter.database_filter;
         self.status.keys_expected =
             databases.selected().filter_map(keys_in).fold(0, u64::saturating_add);
-        if !self.job.may_write.load(Ordering::Relaxed) {
+        if !self.import_job.may_write.load(Ordering::Relaxed) {
             let selects = databases.selected().any(|it| it != 0 && keys_in(it).is_some());
             fetcher.check_permissions(selects)?;
         }
@@ -264,7 +264,7 @@ impl Follower<'_> {
     ) -> LiveResult<()> {
         let reason = cutover.manual_cutover_reason(source)?;
         self.status.needs_manual_cutover = reason.is_some();
-        if std::mem::replace(&mut self.cutover_warning, reason) != reason
+        if std::mem::replace(&mut self.last_cutover_warning, reason) != reason
             && let Some(reason) = reason
         {
             let primary = &self.shard.primary;
@@ -276,14 +276,14 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn caught_up_phase(
+    fn phase_once_caught_up(
         &mut self,
         cutover: &mut CutoverMonitor,
         source: &mut Connection,
-    ) -> LiveResult<CaughtUpPhase> {
+    ) -> LiveResult<PhaseOnceCaughtUp> {
         let had_lost_primary = cutover.has_lost_primary;
-        let goal =
-            cutover.caught_up_phase(source, self.job.finish_requested.load(Ordering::Relaxed))?;
+        let finish_requested = self.import_job.finish_requested.load(Ordering::Relaxed);
+        let goal = cutover.phase_once_caught_up(source, finish_requested)?;
         if cutover.has_lost_primary != had_lost_primary {
             self.warn_if_manual_cutover(cutover, source)?;
         }
@@ -308,19 +308,21 @@ impl Follower<'_> {
         (self.replication_offset, self.status.keys, self.libraries) =
             (None, 0, Libraries::default());
         self.send_event(FollowerEvent::SnapshotStarted);
-        if self.job.may_write.load(Ordering::Relaxed) {
-            self.target.clear(&self.shard.slots, self.job.filter.databases.selected())?;
+        if self.import_job.may_write.load(Ordering::Relaxed) {
+            self.target
+                .clear(&self.shard.slots, self.import_job.filter.database_filter.selected())?;
             link.read_snapshot(io::sink(), |item| {
-                self.handle_snapshot_item(item, ImportPass::CheckAndWrite)
+                self.handle_snapshot_item(item, CheckOrWriteMode::CheckAndWrite)
             })?;
             self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
         } else {
             let snapshot = self.spool_and_validate(link)?;
-            self.target.clear(&self.shard.slots, self.job.filter.databases.selected())?;
+            self.target
+                .clear(&self.shard.slots, self.import_job.filter.database_filter.selected())?;
             self.status.keys = 0;
             read_items(snapshot, |item| {
                 self.send_keepalive(link);
-                self.handle_snapshot_item(item, ImportPass::Writing)
+                self.handle_snapshot_item(item, CheckOrWriteMode::Writing)
             })?;
         }
         self.target.flush()?;
@@ -332,7 +334,9 @@ impl Follower<'_> {
     fn spool_and_validate(&mut self, link: &mut ReplicationLink) -> LiveResult<BufReader<File>> {
         let mut file = tempfile::tempfile().map_err(tmpdir_error)?;
         let copy = BufWriter::with_capacity(SPOOL_BUFFER_BYTES, &file);
-        link.read_snapshot(copy, |item| self.handle_snapshot_item(item, ImportPass::Checking))?;
+        link.read_snapshot(copy, |item| {
+            self.handle_snapshot_item(item, CheckOrWriteMode::Checking)
+        })?;
         file.rewind().map_err(tmpdir_error)?;
         let mut fetcher = self.open_fetcher()?;
         self.verify_source(&mut fetcher.source)?;
@@ -344,8 +348,8 @@ impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "the other followers may take minutes")]
     fn await_write_approval(&mut self, mut on_wait: impl FnMut(&mut Self)) -> LiveResult<()> {
         self.target.finish_acl_checks()?;
-        self.enter_phase(ImportPhase::ReadyToWrite);
-        while !self.job.may_write.load(Ordering::Relaxed) {
+        self.enter_phase(ImportPhase::AwaitingWriteApproval);
+        while !self.import_job.may_write.load(Ordering::Relaxed) {
             on_wait(self);
             std::thread::sleep(BATCH_INTERVAL);
         }
@@ -361,16 +365,16 @@ impl Follower<'_> {
         }
     }
 
-    fn handle_snapshot_item(&mut self, item: Item, pass: ImportPass) -> LiveResult<()> {
+    fn handle_snapshot_item(&mut self, item: Item, pass: CheckOrWriteMode) -> LiveResult<()> {
         self.idle_since = self.clock.now();
         if self.idle_since.since(self.progress_reported_at) > BATCH_INTERVAL.into() {
             self.progress_reported_at = self.idle_since;
             self.enter_phase(pass.phase());
         }
-        let skip = match self.job.filter.select_item(item)? {
+        let skip = match self.import_job.filter.select_item(item)? {
             ImportAction::Write(write) if self.owns_key(&write.key) => {
                 self.status.keys += 1;
-                return if pass == ImportPass::Checking {
+                return if pass == CheckOrWriteMode::Checking {
                     Ok(self.target.check_permission(write)?)
                 } else {
                     Ok(self.target.push(write)?)
@@ -385,14 +389,15 @@ impl Follower<'_> {
             }
             ImportAction::Skip(skip) => skip,
         };
-        if pass != ImportPass::Writing {
-            self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::Snapshot(self.shard_index)));
+        if pass != CheckOrWriteMode::Writing {
+            let origin = SkipOrigin::RdbSnapshot(self.shard_index);
+            self.send_event(FollowerEvent::ItemSkipped(skip, origin));
         }
         Ok(())
     }
 
-    /// Applies the replication stream in rounds. Each round checks whether the primary rejects writes before reading
-    /// its offset, so reaching that offset means that every write has been applied.
+    /// Applies the source's replication stream in rounds. Each round first checks whether the primary has stopped
+    /// accepting writes, then reads its offset. If it has stopped, no write is missing once that offset is reached.
     fn follow_stream(
         &mut self,
         link: &mut ReplicationLink,
@@ -400,8 +405,8 @@ impl Follower<'_> {
         cutover: &mut CutoverMonitor,
     ) -> LiveResult<()> {
         let (mut fetcher, mut positions) = (self.open_fetcher()?, KeyPositions::default());
-        while !self.job.should_stop.load(Ordering::Relaxed) {
-            let goal = self.caught_up_phase(cutover, &mut fetcher.source)?;
+        while !self.import_job.should_stop.load(Ordering::Relaxed) {
+            let goal = self.phase_once_caught_up(cutover, &mut fetcher.source)?;
             let (end, started) = (self.fetch_source_offset(&mut fetcher.source)?, self.clock.now());
             loop {
                 link.keep_alive()?;
@@ -419,8 +424,7 @@ impl Follower<'_> {
                     let cause = "its stream of writes has stalled";
                     return Err(LiveError::Transient(cause.to_owned()));
                 }
-                // Lag alone does not move the import back a phase: expiring keys advance the offset even while Redis
-                // rejects writes.
+                // Keep the import's phase despite the lag: expiry advances the replication offset even with writes stopped.
                 self.enter_phase(self.status.phase.clamp(ImportPhase::CatchingUp, goal.into()));
             }
             self.update_phase(goal, started);
@@ -429,9 +433,10 @@ impl Follower<'_> {
     }
 
     /// Updates the import's phase once the source's writes up to the time `started` have reached the target.
-    fn update_phase(&mut self, goal: CaughtUpPhase, started: Time) {
+    fn update_phase(&mut self, goal: PhaseOnceCaughtUp, started: Time) {
         self.idle_since = self.clock.now();
-        if goal > CaughtUpPhase::Following || self.idle_since.since(started) < CAUGHT_UP_LAG.into()
+        if goal > PhaseOnceCaughtUp::Following
+            || self.idle_since.since(started) < CAUGHT_UP_LAG.into()
         {
             self.full_sync_count = 0;
             self.enter_phase(goal.into());
@@ -453,7 +458,7 @@ impl Follower<'_> {
             self.status.change_count +=
                 u64::from(changes.record_command(&command, || keys_of(&command))?);
             if command[0] == b"FUNCTION" {
-                changes.skipped.extend(self.libraries.apply_command(&command).err());
+                changes.skipped_items.extend(self.libraries.apply_command(&command).err());
                 self.send_event(FollowerEvent::FunctionLibraries(self.libraries.clone()));
             }
             (self.replication_offset, self.idle_since) =
@@ -478,10 +483,10 @@ impl Follower<'_> {
         }
         let mut unknown = BTreeMap::<_, Vec<_>>::new();
         for (&(database, ref key), state) in &changes.key_states {
-            match (self.job.filter.key_skip_reason(key), state) {
+            match (self.import_job.filter.key_skip_reason(key), state) {
                 (Some(_), Some(KeyState::Absent)) => {}
                 (Some(reason), _) => {
-                    changes.skipped.push(SkippedItem { reason, name: key.clone() });
+                    changes.skipped_items.push(SkippedItem { reason, name: key.clone() });
                 }
                 _ if !self.owns_key(key) => return Err(LiveError::resharded()),
                 (None, Some(state)) => self.write_key(database, key, state.clone())?,
@@ -492,8 +497,8 @@ impl Follower<'_> {
             fetcher.fetch(database, &keys, |key, state| self.write_key(database, key, state))?;
         }
         self.target.flush()?;
-        for skip in changes.skipped.drain(..) {
-            self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::LaterWrite));
+        for skip in changes.skipped_items.drain(..) {
+            self.send_event(FollowerEvent::ItemSkipped(skip, SkipOrigin::WriteAfterSnapshot));
         }
         changes.clear();
         Ok(())
@@ -502,12 +507,13 @@ impl Follower<'_> {
     /// Writes a key's new state. An unimportable key is deleted, or the target would keep its old value.
     fn write_key(&mut self, database: u8, key: &[u8], state: KeyState) -> LiveResult<()> {
         if let KeyState::Present { value, expiry_ms } = state {
-            match self.job.filter.select_key(database, key.to_vec(), value, expiry_ms) {
+            match self.import_job.filter.select_key(database, key.to_vec(), value, expiry_ms) {
                 Ok(write) => return Ok(self.target.push(write)?),
-                Err(skip) => self.send_event(FollowerEvent::Skipped(skip, SkipOrigin::LaterWrite)),
+                Err(skip) => self
+                    .send_event(FollowerEvent::ItemSkipped(skip, SkipOrigin::WriteAfterSnapshot)),
             }
         }
-        if database != 0 && !self.job.filter.limits.supports_collections {
+        if database != 0 && !self.import_job.filter.target_limits.supports_collections {
             return Ok(());
         }
         let deletion =
@@ -524,7 +530,7 @@ impl Follower<'_> {
     /// Fails if the source's identity, role or slots have changed. Returns its `INFO replication`.
     fn verify_source(&mut self, source: &mut Connection) -> LiveResult<String> {
         let info = source.info("replication")?;
-        self.job.topology.verify(source)?;
+        self.import_job.topology.verify(source)?;
         let is_same = if self.uses_scan {
             // Identify the source by `run_id`, as the replication ID of a server without replicas changes when one
             // connects.
@@ -535,7 +541,7 @@ impl Follower<'_> {
             let replication_id = info_field(&info, "master_replid");
             self.source_id.as_deref().is_none_or(|id| replication_id == Some(id))
         };
-        let has_same_role = Role::from_info(&info) == self.job.topology.role;
+        let has_same_role = Role::from_info(&info) == self.import_job.topology.role;
         if is_same && has_same_role { Ok(info) } else { Err(source_replaced_error()) }
     }
 

@@ -45,7 +45,7 @@ use super::libraries::LibrarySync;
 use super::options::Options;
 use super::report::Report;
 use super::selection::ImportFilter;
-use super::target::Target;
+use super::target::TargetCluster;
 use cutover::{MIN_REPLICAS_TO_BLOCK_WRITES, manual_cutover_hint};
 use endpoint::Endpoint;
 use follower::{Follower, FollowerEvent, FollowerStatus, ImportJob, ImportPhase};
@@ -59,11 +59,11 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
             "--merge is for files: following Redis may delete any key of the target",
         ));
     }
-    let (seed, databases) = Endpoint::parse(url, options)?;
+    let (seed, database_filter) = Endpoint::parse(url, options)?;
     let topology = Topology::discover(&seed).map_err(|error| error.into_failure(&seed))?;
-    let mut target = Target::connect(options)?;
-    target.check_empty(options, databases)?;
-    let filter = ImportFilter { databases, limits: target.limits()? };
+    let mut target = TargetCluster::connect(options)?;
+    target.check_empty(options, database_filter)?;
+    let filter = ImportFilter { database_filter, target_limits: target.limits()? };
     let finish_requested = Arc::new(AtomicBool::new(options.once));
     signal_hook::flag::register(SIGUSR1, Arc::clone(&finish_requested))
         .map_err(Failure::general)?;
@@ -85,7 +85,7 @@ pub(super) fn import(url: &str, options: &Options, report: &mut Report) -> Resul
 fn supervise_followers(
     job: &ImportJob,
     events: Receiver<(usize, FollowerEvent)>,
-    target: &mut Target,
+    target: &mut TargetCluster,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut registry = LibrarySync::new(&job.options);
@@ -94,7 +94,7 @@ fn supervise_followers(
     for (number, event) in events {
         match event {
             FollowerEvent::Failed(failure) => return Err(failure),
-            FollowerEvent::Skipped(skip, origin) => report.skipped.add(skip, origin)?,
+            FollowerEvent::ItemSkipped(skip, origin) => report.skipped.add(skip, origin)?,
             FollowerEvent::SnapshotStarted => {
                 report.may_have_written_keys = true;
                 report.skipped.reset_snapshot_counts(number);
@@ -108,17 +108,17 @@ fn supervise_followers(
         report.change_count = statuses.iter().map(|status| status.change_count).sum();
         report.progress.show(|| describe_progress(&statuses));
         let phase = least_advanced_phase(&statuses);
-        if phase == ImportPhase::ReadyToWrite && !job.options.skip_unsupported {
+        if phase == ImportPhase::AwaitingWriteApproval && !job.options.skip_unsupported {
             // Report conflicting libraries now. Otherwise they would fail the import after the target has been flushed.
             registry.report_differences(&mut report.skipped)?;
         }
-        if phase == ImportPhase::ReadyToWrite || phase >= ImportPhase::CatchingUp {
+        if phase == ImportPhase::AwaitingWriteApproval || phase >= ImportPhase::CatchingUp {
             report.skipped.check_skips_allowed()?;
-            registry.update_target(target, &mut report.skipped)?;
+            registry.update_target_libraries(target, &mut report.skipped)?;
             report.library_count = registry.stored_library_count();
             report.skipped.check_skips_allowed()?;
         }
-        if phase == ImportPhase::ReadyToWrite {
+        if phase == ImportPhase::AwaitingWriteApproval {
             report.skipped.flush()?;
             job.may_write.store(true, Ordering::Relaxed);
         }
@@ -138,7 +138,7 @@ fn supervise_followers(
     }
     if least_advanced_phase(&statuses) < ImportPhase::Finished {
         let cause = "the source changed during the switch: import again with --flush";
-        return Err(Failure::general(cause).mark_cleanup_hint());
+        return Err(Failure::general(cause).mark_has_cleanup_hint());
     }
     registry.report_differences(&mut report.skipped)?;
     report.skipped.check_skips_allowed()?;
@@ -156,7 +156,7 @@ fn describe_progress(statuses: &[FollowerStatus]) -> String {
         |field: fn(&FollowerStatus) -> u64| statuses.iter().map(field).fold(0, u64::saturating_add);
     match least_advanced_phase(statuses) {
         ImportPhase::Connecting => "waiting for Redis".to_owned(),
-        ImportPhase::Checking | ImportPhase::ReadyToWrite => {
+        ImportPhase::Checking | ImportPhase::AwaitingWriteApproval => {
             format!("checking: {} of about {} keys", sum(|it| it.keys), sum(|it| it.keys_expected))
         }
         ImportPhase::Copying => {

@@ -41,7 +41,7 @@ impl Subscription {
         }
     }
 
-    /// Marks the stream position by resubscribing: the reply is ordered with the events and needs no new permission.
+    /// Subscribes again, to use the reply as a marker: it arrives after all earlier events, and needs no other permission.
     pub(super) fn send_barrier(&mut self) -> LiveResult<()> {
         self.0.queue(&SUBSCRIBE_COMMAND);
         self.0.send()
@@ -88,11 +88,11 @@ const MAYBE_EVENTLESS_COMMANDS: &str =
     "debug replicaof slaveof xack xackdel xautoclaim xclaim xnack xreadgroup";
 
 /// Redis commands that Sunstar lacks, but that never change a key without emitting a keyspace event.
-const NO_SILENT_WRITE_COMMANDS: &str =
+const KEYSPACE_EVENT_SAFE_COMMANDS: &str =
     "bgrewriteaof bgsave module psync replconf save sync waitaof";
 
 /// A sample of the source's settings and command counts, used to detect writes that keyspace events missed.
-pub(super) struct EventCoverage {
+pub(super) struct MissedEventDetector {
     /// The value of `notify-keyspace-events`, if the source reveals it.
     event_classes: Option<Vec<u8>>,
     /// The call count of each command, from `INFO commandstats`. Empty if that is denied.
@@ -101,8 +101,8 @@ pub(super) struct EventCoverage {
     config_change_counts: [i128; 2],
 }
 
-impl EventCoverage {
-    pub(super) fn sample(source: &mut Connection) -> LiveResult<Self> {
+impl MissedEventDetector {
+    pub(super) fn query_from_source(source: &mut Connection) -> LiveResult<Self> {
         const EVENTS_SETTING: &str = "notify-keyspace-events";
         let before = Self::new(None, &source.info("commandstats")?)
             .count_config_changes(source.config_get_count);
@@ -136,14 +136,15 @@ impl EventCoverage {
             || EVENTLESS_COMMANDS.iter().any(|it| self.call_count(it) != earlier.call_count(it))
     }
 
-    /// Returns why a write since the sample `earlier` may lack a keyspace event, as with module commands (vector sets).
+    /// Returns why keyspace events may have missed a write since `earlier`, such as a module command (vector sets).
     pub(super) fn missed_write_risk_since(&self, earlier: &Self) -> Option<String> {
         if earlier.call_counts.iter().any(|(name, &count)| self.call_count(name) < count)
             || self.call_count("config|resetstat") != earlier.call_count("config|resetstat")
         {
             return Some("has reset its statistics, which may hide a flush".to_owned());
         }
-        // One `CONFIG SET`, such as the one that blocks writes, is safe: turning keyspace events off and on takes two.
+        // Events may be lost if they were turned off and on again. That takes two `CONFIG SET`s, so allow a single one,
+        // such as the one that blocks writes.
         if self.config_change_counts[1] - earlier.config_change_counts[0] > 1 {
             return Some(
                 "has run CONFIG several times, which may have paused its events".to_owned(),
@@ -153,7 +154,7 @@ impl EventCoverage {
             let command = name.split('|').next().unwrap_or_default();
             let is_in = |list: &str| list.split(' ').any(|it| it == command);
             Command::named(command.as_bytes()).is_some() && !is_in(MAYBE_EVENTLESS_COMMANDS)
-                || is_in(NO_SILENT_WRITE_COMMANDS)
+                || is_in(KEYSPACE_EVENT_SAFE_COMMANDS)
         };
         let grown =
             self.call_counts.iter().filter(|&(name, &count)| count > earlier.call_count(name));
@@ -204,12 +205,13 @@ mod tests {
     #[test]
     fn unknown_commands_and_stat_resets_flag_possibly_missed_events() {
         let at = |more| {
-            EventCoverage::new(None, &format!("cmdstat_VSIM:calls=1,usec=5\r\ncmdstat_{more}"))
+            let stats = format!("cmdstat_VSIM:calls=1,usec=5\r\ncmdstat_{more}");
+            MissedEventDetector::new(None, &stats)
         };
         let earlier = at("info:calls=9,usec=1");
         let after = |more: &str| {
             let statistics = format!("cmdstat_VSIM:calls=1\ncmdstat_info:calls=12\ncmdstat_{more}");
-            EventCoverage::new(None, &statistics)
+            MissedEventDetector::new(None, &statistics)
         };
         for harmless in ["set:calls=3", "xgroup|create:calls=1", "VADD:calls=0,rejected_calls=1"] {
             assert_eq!(after(harmless).missed_write_risk_since(&earlier), None, "{harmless}");
@@ -225,7 +227,7 @@ mod tests {
     fn trust_events_does_not_override_visible_settings() {
         let has_gap = |classes: Option<&str>, shows_calls: bool, is_trusted| {
             let statistics = if shows_calls { "cmdstat_get:calls=1" } else { "" };
-            EventCoverage::new(classes.map(Into::into), statistics)
+            MissedEventDetector::new(classes.map(Into::into), statistics)
                 .missed_write_risk(is_trusted)
                 .is_some()
         };

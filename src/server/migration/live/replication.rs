@@ -129,7 +129,7 @@ pub(super) fn read_items(
     loop {
         match reader.next_item() {
             Ok(Some(item)) => visit(item)?,
-            Ok(None) => return Ok((reader.position(), reader.replication_database())),
+            Ok(None) => return Ok((reader.position(), reader.replication_start_db())),
             Err(error @ (Error::UnknownType(_) | Error::Invalid(_))) => {
                 let (cause, remedy) = describe_rdb_error(&reader, &error);
                 let remedy = remedy.map_or_else(String::new, |it| format!("; {it}"));

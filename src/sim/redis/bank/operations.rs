@@ -2,18 +2,22 @@
 
 use fastrand::Rng;
 
-use self::BankOperation::Transfer;
-use self::CommandEncoding::{Native, RedisCall, Script};
+use self::BankOperation::{
+    Audit, CheckKeyAfterPersist, FindMovingKey, IncrementCounter, Initialize, MoveKey,
+    MoveListElement, Persist, ReadAccounts, ReadCounter, RewriteMarkerKeys, ScanForMovingKey,
+    SetExpiring, SingleSlotWrite, Transfer,
+};
+use self::CommandEncoding::{Native, RedisCommand, Script};
 use super::BANK_CLIENTS;
 
 /// The branches of the bank-transfer workload. Each is one slot that holds an account, a list and a set.
 const BANK_BRANCHES: [&str; 4] = ["north", "east", "south", "west"];
 
-/// The total number of elements in the lists, and also in the sets.
+/// The number of elements that the workload's lists hold together. Its sets hold the same number.
 pub(super) const TOTAL_ELEMENTS: i64 = 12;
 
 /// The index of the bank branch whose slot holds the shared counter.
-const COUNTER_BRANCH: usize = 0;
+const BANK_BRANCH_WITH_COUNTER: usize = 0;
 
 /// A bank transfer script whose amount depends on the balance, the time and the RNG, so it differs per attempt.
 const TRANSFER_SCRIPT: &str =
@@ -21,8 +25,8 @@ const TRANSFER_SCRIPT: &str =
     redis.call('decrby', KEYS[2], amount) redis.call('incrby', KEYS[3], amount + 1)
     return redis.call('incr', KEYS[1])";
 
-/// A fixed-amount transfer script: its writes to other slots do not depend on the slot that decides the transaction.
-const FIXED_TRANSFER_SCRIPT: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrby', KEYS[3], 5) return redis.call('incr', KEYS[1])";
+/// A script that transfers a fixed amount, so that its writes to the accounts do not depend on any value it reads.
+const FIXED_AMOUNT_TRANSFER_SCRIPT: &str = "redis.call('decrby', KEYS[2], 5) redis.call('incrby', KEYS[3], 5) return redis.call('incr', KEYS[1])";
 
 const MOVE_MEMBER_SCRIPT: &str = "local member = redis.call('spop', KEYS[2])
     if member then redis.call('sadd', KEYS[3], member) end return redis.call('incr', KEYS[1])";
@@ -48,8 +52,8 @@ const AUDIT_SCRIPT: &str = "local sums, sets = {0, 0, 0}, {}
 
 const INCREMENT_SCRIPT: &str = "redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])";
 
-/// A script that moves a key into the slot whose log decides the transaction, and which takes no lock. A non-atomic
-/// read could miss the key.
+/// A script that moves a key between slots, so that a non-atomic read could find it in neither. The destination is the
+/// slot that decides the commit, which takes no lock.
 const MOVE_KEY_SCRIPT: &str = "redis.call('del', KEYS[2]) redis.call('set', KEYS[1], 1) return 1";
 
 /// A whole-keyspace script that counts the keys matching a pattern.
@@ -59,7 +63,7 @@ const PERSIST_SCRIPT: &str = "return redis.call('persist', KEYS[2])";
 
 /// The kind of operations that all bank clients perform in one round.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum RoundKind {
+pub(super) enum BankRoundKind {
     Transfers,
     SharedCounter,
     /// Moves one key between the given bank branch's slot and the next branch's, while other clients read it.
@@ -73,7 +77,7 @@ pub(super) enum BankOperation {
     Initialize,
     Audit,
     ReadAccounts,
-    /// Runs the given transfer script on the keys with the given suffix in two bank branches (slots).
+    /// Moves money between two slots with a script. Holds the script, the keys' suffix, and the two slots' indices.
     Transfer(&'static str, &'static str, usize, usize),
     MoveListElement(usize, usize),
     RewriteMarkerKeys,
@@ -83,21 +87,21 @@ pub(super) enum BankOperation {
     /// Moves a key between the slots of the given bank branch and the next one: forward if `true`, else back.
     MoveKey(usize, bool),
     FindMovingKey(usize),
-    /// Uses `KEYS` to look for the key that moves between the given bank branch (slot) and the next one.
+    /// Uses `KEYS` to look for a key that other operations move between the test slot at this index and the next.
     ScanForMovingKey(usize),
     /// Sets the client's key with a TTL of the given milliseconds.
     SetExpiring(usize, u32),
     /// Removes the TTL of the client's key in a transaction.
     Persist(usize),
     /// Checks that the client's expiring key still exists if and only if `Persist` removed its TTL in time.
-    CheckPersisted(usize, bool),
+    CheckKeyAfterPersist(usize, bool),
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CommandEncoding {
     /// A command that the gateway translates to a native operation.
     Native,
-    RedisCall,
+    RedisCommand,
     /// A script whose first key is in the slot of the given bank branch. If the flag is set, it is sent without the
     /// exactly-once wrapper `ONCE`, so gateways may merge it with other requests.
     Script(usize, bool),
@@ -106,10 +110,10 @@ pub(super) enum CommandEncoding {
 #[derive(Clone, Debug)]
 pub(super) enum ExpectedReply {
     Initialized,
-    /// The next value of the client's counter of transactions (index 0) or single-slot writes (index 1).
+    /// A write counter of the client, plus one. Counter 0 counts its transactions, and 1 its single-slot writes.
     NextWriteCount(usize),
     ListElement,
-    /// Account balances that sum to zero, then each client's transaction count: at least the acknowledged count given.
+    /// Expects account balances that sum to zero, then one transaction count per client, each at least the value here.
     Balances(Vec<i64>),
     /// The total balance, and the numbers of list elements, set members and distinct set members.
     AuditTotals,
@@ -127,7 +131,7 @@ pub(super) enum ExpectedReply {
 #[derive(Debug, Default)]
 pub(super) struct KeyPrefixes([String; BANK_BRANCHES.len()]);
 
-impl RoundKind {
+impl BankRoundKind {
     pub(super) fn choose(random: &mut Rng) -> Self {
         match random.u8(..8) {
             0..3 => Self::Transfers,
@@ -141,29 +145,30 @@ impl RoundKind {
     pub(super) fn pick_next(self, at: usize, may_use_all: bool, random: &mut Rng) -> BankOperation {
         let [from, to] = [(); 2].map(|()| random.usize(..BANK_BRANCHES.len()));
         let script = |omits_once| Script(from, omits_once);
-        let mode = [Native, RedisCall, script(false), script(true)][to];
+        let mode = [Native, RedisCommand, script(false), script(true)][to];
         match (self, random.u8(..24)) {
-            (Self::Transfers, 0..2) => BankOperation::Audit,
-            (Self::Transfers, 2..7) => BankOperation::ReadAccounts,
+            (Self::Transfers, 0..2) => Audit,
+            (Self::Transfers, 2..7) => ReadAccounts,
             (Self::Transfers, 7..11) => Transfer(TRANSFER_SCRIPT, "money", from, to),
-            (Self::Transfers, 11..15) => Transfer(FIXED_TRANSFER_SCRIPT, "money", from, to),
+            (Self::Transfers, 11..15) => Transfer(FIXED_AMOUNT_TRANSFER_SCRIPT, "money", from, to),
             (Self::Transfers, 15..19) => Transfer(MOVE_MEMBER_SCRIPT, "set", from, to),
-            (Self::Transfers, 19..21) => BankOperation::MoveListElement(from, to),
+            (Self::Transfers, 19..21) => MoveListElement(from, to),
             // This whole-keyspace script briefly blocks all other work, so it is rare.
-            (Self::Transfers, 21) if may_use_all => BankOperation::RewriteMarkerKeys,
-            (Self::Transfers, _) => BankOperation::SingleSlotWrite,
-            (Self::SharedCounter, 0..16) => BankOperation::IncrementCounter(mode),
-            (Self::SharedCounter, _) => BankOperation::ReadCounter(mode),
-            (Self::MovingKey(place), _) if at < 2 => BankOperation::MoveKey(place, at == 0),
-            (Self::MovingKey(place), 0..6) if may_use_all => BankOperation::ScanForMovingKey(place),
-            (Self::MovingKey(place), _) => BankOperation::FindMovingKey(place),
-            (Self::ExpiringKeys, _) => BankOperation::SetExpiring(from, 1 << random.u32(1..9)),
+            (Self::Transfers, 21) if may_use_all => RewriteMarkerKeys,
+            (Self::Transfers, _) => SingleSlotWrite,
+            (Self::SharedCounter, 0..16) => IncrementCounter(mode),
+            (Self::SharedCounter, _) => ReadCounter(mode),
+            (Self::MovingKey(place), _) if at < 2 => MoveKey(place, at == 0),
+            (Self::MovingKey(place), 0..6) if may_use_all => ScanForMovingKey(place),
+            (Self::MovingKey(place), _) => FindMovingKey(place),
+            (Self::ExpiringKeys, _) => SetExpiring(from, 1 << random.u32(1..9)),
         }
     }
 }
 
 impl BankOperation {
-    /// Whether the operation omits the exactly-once wrapper `ONCE`. A duplicated counter increment only leaves a gap.
+    /// Whether the operation is sent without the exactly-once wrapper `ONCE`. That is safe for a counter increment: if
+    /// a retry runs it twice, the counter only skips a number.
     pub(super) const fn skips_exactly_once(self) -> bool {
         matches!(self, Self::IncrementCounter(Native | Script(_, true)))
     }
@@ -180,22 +185,22 @@ impl KeyPrefixes {
     }
 
     /// Returns the command line for an operation of the client with index `at`.
-    pub(super) fn command(&self, operation: BankOperation, at: usize) -> String {
-        let (count, tickets) = (self.txn_counter_key(at), self.key(COUNTER_BRANCH, "tickets"));
+    pub(super) fn command_line_for(&self, operation: BankOperation, at: usize) -> String {
+        let (count, tickets) =
+            (self.txn_counter_key(at), self.key(BANK_BRANCH_WITH_COUNTER, "tickets"));
         let expiring_key = |place| self.key(place, &format!("loan{at}"));
         let everywhere = |kind| (0..BANK_BRANCHES.len()).map(move |place| self.key(place, kind));
         match operation {
-            BankOperation::Initialize => {
-                let moving_keys =
-                    (0..BANK_BRANCHES.len()).map(|place| self.moving_key(place, false));
+            Initialize => {
+                let moving_keys = (0..BANK_BRANCHES.len()).map(|it| self.moving_key(it, false));
                 let keys = [self.key(0, "list"), self.key(1, "set")].into_iter().chain(moving_keys);
                 format!("{} {TOTAL_ELEMENTS}", script_command("EVAL", INIT_SCRIPT, keys))
             }
-            BankOperation::Audit => {
+            Audit => {
                 let keys_of = |place| ["money", "list", "set"].map(|kind| self.key(place, kind));
                 script_command("EVAL_RO", AUDIT_SCRIPT, (0..BANK_BRANCHES.len()).flat_map(keys_of))
             }
-            BankOperation::ReadAccounts => {
+            ReadAccounts => {
                 let keys =
                     everywhere("money").chain((0..BANK_CLIENTS).map(|at| self.txn_counter_key(at)));
                 format!("MGET {}", keys.collect::<Vec<_>>().join(" "))
@@ -203,45 +208,45 @@ impl KeyPrefixes {
             Transfer(source, kind, from, to) => {
                 script_command("EVAL", source, [count, self.key(from, kind), self.key(to, kind)])
             }
-            BankOperation::MoveListElement(from, to) => {
+            MoveListElement(from, to) => {
                 format!("LMOVE {} {} LEFT RIGHT", self.key(from, "list"), self.key(to, "list"))
             }
-            BankOperation::RewriteMarkerKeys => {
+            RewriteMarkerKeys => {
                 let keys = [count].into_iter().chain(everywhere("mark"));
                 script_command("EVAL", WHOLE_KEYSPACE_SCRIPT, keys)
             }
-            BankOperation::SingleSlotWrite => {
+            SingleSlotWrite => {
                 format!("INCR {}", self.key(at, &format!("beside{at}")))
             }
-            BankOperation::IncrementCounter(Native | RedisCall) => format!("INCR {tickets}"),
-            BankOperation::IncrementCounter(Script(place, _)) => {
+            IncrementCounter(Native | RedisCommand) => format!("INCR {tickets}"),
+            IncrementCounter(Script(place, _)) => {
                 script_command("EVAL", INCREMENT_SCRIPT, [self.key(place, "stubs"), tickets])
             }
-            BankOperation::ReadCounter(Native) => format!("GET {tickets}"),
-            BankOperation::ReadCounter(RedisCall) => {
+            ReadCounter(Native) => format!("GET {tickets}"),
+            ReadCounter(RedisCommand) => {
                 script_command("EVAL_RO", "return redis.call('get', KEYS[1])", [tickets])
             }
-            BankOperation::ReadCounter(Script(place, _)) => {
+            ReadCounter(Script(place, _)) => {
                 let keys = [self.key(place, "stubs"), tickets];
                 script_command("EVAL_RO", "return redis.call('get', KEYS[2])", keys)
             }
-            BankOperation::MoveKey(place, onwards) => {
+            MoveKey(place, onwards) => {
                 let keys = [onwards, !onwards].map(|it| self.moving_key(place, it));
                 script_command("EVAL", MOVE_KEY_SCRIPT, keys)
             }
-            BankOperation::FindMovingKey(place) => {
+            FindMovingKey(place) => {
                 format!("EXISTS {} {}", self.moving_key(place, false), self.moving_key(place, true))
             }
-            BankOperation::ScanForMovingKey(place) => {
+            ScanForMovingKey(place) => {
                 format!("{} *baton{place}", script_command("EVAL", COUNT_KEYS_SCRIPT, [count]))
             }
-            BankOperation::SetExpiring(place, ms) => {
+            SetExpiring(place, ms) => {
                 format!("SET {} 1 PX {ms}", expiring_key(place))
             }
-            BankOperation::Persist(place) => {
-                script_command("EVAL", PERSIST_SCRIPT, [count, expiring_key(place)])
+            Persist(place) => script_command("EVAL", PERSIST_SCRIPT, [count, expiring_key(place)]),
+            CheckKeyAfterPersist(place, _) => {
+                format!("EXISTS {}", expiring_key(place))
             }
-            BankOperation::CheckPersisted(place, _) => format!("EXISTS {}", expiring_key(place)),
         }
     }
 

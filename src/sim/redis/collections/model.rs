@@ -12,7 +12,7 @@ const FILL_BATCH_ELEMENTS: usize = 360;
 /// The element counts to which collections are filled, covering both the compact and the large encoding.
 const TARGET_ELEMENT_COUNTS: [usize; 3] = [0, 1, 1_000];
 
-/// The reply bytes allowed per element when sizing a collection, so that it fits in one reply even after growing.
+/// A generous estimate of an element's size in a reply. It keeps collections small enough to be read in one reply.
 const REPLY_BYTES_PER_ELEMENT: usize = 64;
 
 /// One collection. Elements, fields, values and scores are numbers.

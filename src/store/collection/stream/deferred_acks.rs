@@ -18,7 +18,7 @@ type EncodedAck = [u8; 24];
 #[derive(Clone, Copy, Default)]
 pub(super) struct DeferredAcks<'a> {
     /// The total number of rows ever removed from the consumer group's table of pending entries. Wraps on overflow.
-    pub(super) removed_rows: u64,
+    pub(super) removed_row_count: u64,
     /// The acknowledged entries, sorted by ID.
     acks: &'a [EncodedAck],
 }
@@ -28,14 +28,14 @@ impl<'a> DeferredAcks<'a> {
         let Some((removed, rest)) = value.split_first_chunk() else { return Self::default() };
         let acks = rest.as_chunks().0;
         let acks = &acks[..acks.len().min(DEFERRED_ACKS_MAX)];
-        Self { removed_rows: u64::from_be_bytes(*removed), acks }
+        Self { removed_row_count: u64::from_be_bytes(*removed), acks }
     }
 
     /// Encodes this record with the additional IDs in `new_acks`, which must not be listed yet.
-    pub(super) fn encode_with_acks(self, new_acks: &[(StreamId, ConsumerId)]) -> Vec<u8> {
+    pub(super) fn encode_with_added_ids(self, new_acks: &[(StreamId, ConsumerId)]) -> Vec<u8> {
         let count = self.acks.len() + new_acks.len();
         let mut value = Vec::with_capacity(size_of::<u64>() + count * size_of::<EncodedAck>());
-        value.extend_from_slice(&self.removed_rows.to_be_bytes());
+        value.extend_from_slice(&self.removed_row_count.to_be_bytes());
         value.extend_from_slice(self.acks.as_flattened());
         for (id, owner) in new_acks {
             value.extend_from_slice(&id.to_bytes());
@@ -46,7 +46,7 @@ impl<'a> DeferredAcks<'a> {
     }
 
     pub(super) const fn without_acks(self) -> DeferredAcks<'static> {
-        DeferredAcks { removed_rows: self.removed_rows, acks: &[] }
+        DeferredAcks { removed_row_count: self.removed_row_count, acks: &[] }
     }
 
     pub(super) const fn count(self) -> usize {
@@ -58,11 +58,11 @@ impl<'a> DeferredAcks<'a> {
         self.acks.binary_search_by_key(&id, |it| StreamId::from_bytes(it)).is_ok()
     }
 
-    pub(super) fn ids(self) -> impl Iterator<Item = StreamId> + use<'a> {
+    pub(super) fn acked_entry_ids(self) -> impl Iterator<Item = StreamId> + use<'a> {
         self.acks.iter().map(|it| StreamId::from_bytes(it))
     }
 
-    pub(super) fn count_owned_by(self, owner: ConsumerId) -> u64 {
+    pub(super) fn count_for_consumer(self, owner: ConsumerId) -> u64 {
         self.acks.iter().filter(|it| it.ends_with(&owner.key())).count() as u64
     }
 }

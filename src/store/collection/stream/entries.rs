@@ -1,6 +1,6 @@
-//! A stream's entries, which are named by their IDs (`keys`) and hold their fields (`fields`).
+//! Stores a stream's entries. The `keys` module encodes their IDs, and `fields` their fields.
 //!
-//! No entry has the ID `0-0`. That element is the header, so a stream without entries keeps its key.
+//! The unused ID `0-0` holds the stream's header, so a stream without entries is not deleted as an empty key.
 
 use std::ops::Range;
 
@@ -10,11 +10,11 @@ use sunstar_base::limits::VALUE_MAX;
 use sunstar_meter as meter;
 use sunstar_rdb::StreamId;
 
-use super::field_names::{FieldNameResolver, FieldNamesRef, NAME_PAGE_BYTES};
+use super::field_names::{FIELD_NAME_PAGE_BYTES_MAX, FieldNameResolver, FieldNamesRef};
 use super::fields::{EntryFields, push_names, push_values};
 use super::group;
-use super::keys::{PACKABLE_ID_MS_END, PackedKey, entry_id_of, is_packed};
-use super::records::{self, FIELD_NAME_PAGES};
+use super::keys::{FIRST_UNPACKABLE_ID_MS, PackedEntryId, entry_id_of, is_packed};
+use super::records::{self, FIELD_NAME_PAGES_SECTION};
 use crate::collection::element::{Element, Kind};
 use crate::collection::large;
 use crate::collection::value::{Collection, Storage, charge_element_read};
@@ -26,7 +26,7 @@ const ID_BYTES: usize = 16;
 const SHORT_HEADER_BYTES: usize = 2 * ID_BYTES;
 const LONG_HEADER_BYTES: usize = SHORT_HEADER_BYTES + 8;
 
-/// The minimum entry count for a bulk removal, which keeps whole tree nodes for undo instead of copying entries.
+/// From this many entries on, a removal is made undoable by keeping whole tree nodes instead of copying each entry.
 const BULK_REMOVE_MIN: usize = 256;
 
 /// The stream metadata that outlives removed entries.
@@ -70,8 +70,8 @@ impl<'a> EntryFinder<'a> {
     fn find(&mut self, id: StreamId) -> Option<Item<'a>> {
         let full_id = id.to_bytes();
         self.stream.charge_lookup_cost(&full_id);
-        let tree = self.stream.tree().filter(|_| id.0 > 0)?;
-        let packed = PackedKey::from_id(id)
+        let tree = self.stream.stream_tree().filter(|_| id.0 > 0)?;
+        let packed = PackedEntryId::from_id(id)
             .and_then(|it| tree.get_with_hint(&mut self.search_hint, it.key()));
         packed.or_else(|| {
             tree.get_with_hint(&mut self.search_hint, large::tree_key(Kind::Stream, &full_id))
@@ -81,9 +81,9 @@ impl<'a> EntryFinder<'a> {
 
 impl Collection<'_> {
     /// Returns the stream's header, or an all-zero header if it has none yet.
-    pub fn header(&self) -> StreamHeader {
+    pub fn stream_header(&self) -> StreamHeader {
         let name = StreamId::ZERO.to_bytes();
-        let first = self.tree().and_then(Tree::first).filter(|it| it.name == name);
+        let first = self.stream_tree().and_then(Tree::first).filter(|it| it.name == name);
         let value = first.map(|it| it.value).inspect(|_| self.charge_lookup_cost(&name));
         value.or_else(|| self.get(&name)).map_or_else(StreamHeader::default, |bytes| StreamHeader {
             last_id: StreamId::from_bytes(bytes),
@@ -93,7 +93,7 @@ impl Collection<'_> {
     }
 
     /// Adds or replaces a stream's header.
-    pub fn set_header(&mut self, header: StreamHeader) {
+    pub fn set_stream_header(&mut self, header: StreamHeader) {
         let StreamHeader { last_id, max_deleted_id, removed_count } = header;
         let mut bytes = [0; LONG_HEADER_BYTES];
         bytes[..SHORT_HEADER_BYTES]
@@ -123,7 +123,7 @@ impl Collection<'_> {
     pub fn entry_at(&self, rank: usize) -> StreamEntry<'_> {
         self.charge_lookup_cost(&[]);
         let mut names = FieldNameResolver::new(self);
-        decode_entry(&mut names, self.tree().expect("it has entries").at(rank))
+        decode_entry(&mut names, self.stream_tree().expect("it has entries").item_at(rank))
     }
 
     /// Returns the stream entries in a range of positions, in descending order if `reverse` is set.
@@ -141,9 +141,9 @@ impl Collection<'_> {
         self.items_in(ranks, reverse).map(entry_id_of)
     }
 
-    /// Returns the size of a stream's elements with all entries unpacked, as for RDB. Charges no CPU cost.
+    /// Returns a stream's size in bytes with all entries expanded, as for RDB. Does not count against the work limit.
     pub fn unpacked_size(&self) -> usize {
-        let Some(items) = self.tree().filter(|_| self.kind == Kind::Stream) else {
+        let Some(items) = self.stream_tree().filter(|_| self.kind == Kind::Stream) else {
             return self.size();
         };
         let mut names = FieldNameResolver::new(self);
@@ -156,9 +156,9 @@ impl Collection<'_> {
 
     /// Appends an entry. `strings` alternates field names and values. The caller must update the header.
     pub fn add_entry(&mut self, id: StreamId, strings: &[&[u8]], rules: Rules) {
-        // A transaction can copy a packed stream to a group that has not adopted cluster version 6 yet.
+        // Keep packing an already packed stream even before cluster version 6: it may come from an upgraded group.
         let is_wanted = rules.packs_streams() || self.last_entry_is_packed();
-        let Some(short) = PackedKey::from_id(id).filter(|_| is_wanted) else {
+        let Some(short) = PackedEntryId::from_id(id).filter(|_| is_wanted) else {
             self.put(&id.to_bytes(), &call_of(strings));
             return;
         };
@@ -175,19 +175,20 @@ impl Collection<'_> {
         self.is_changed = true;
         self.convert_to_large().put(Item { order, name, value: &value });
         if has_closed_page {
-            self.prune_name_pages(|stream| stream.end_of_entries() - 1);
+            self.prune_field_name_pages(|stream| stream.end_of_entries() - 1);
         }
     }
 
     /// Removes the entry with this ID, and returns whether it existed. The caller must update the stream's header.
     pub fn remove_entry(&mut self, id: StreamId) -> bool {
-        let existed = match PackedKey::from_id(id).filter(|it| self.item(it).is_some()) {
-            Some(short) => self.convert_to_large().remove(short.key()),
-            None => id != StreamId::ZERO && self.remove(&id.to_bytes()),
-        };
+        let existed =
+            match PackedEntryId::from_id(id).filter(|it| self.find_tree_item(it).is_some()) {
+                Some(short) => self.convert_to_large().remove(short.key()),
+                None => id != StreamId::ZERO && self.remove(&id.to_bytes()),
+            };
         if existed {
             self.is_changed = true;
-            self.prune_name_pages(|stream| stream.rank_at_or_after(id));
+            self.prune_field_name_pages(|stream| stream.rank_at_or_after(id));
         }
         existed
     }
@@ -196,23 +197,23 @@ impl Collection<'_> {
     pub fn remove_entries(&mut self, ranks: Range<usize>, rules: Rules) {
         match ranks.len() {
             0 => return,
-            // Remove in bulk, because `remove_range` may copy all remaining elements, including the pending entries.
+            // Avoid `remove_range`: it may copy the rest of the stream, including its consumer groups' pending lists.
             count @ BULK_REMOVE_MIN.. if rules.cuts_stream_nodes() && count < self.len() => {
                 self.is_changed = true;
                 self.convert_to_large().bulk_remove(ranks.clone());
             }
             _ => self.remove_range(ranks.clone()),
         }
-        self.prune_name_pages(|_| ranks.start);
+        self.prune_field_name_pages(|_| ranks.start);
     }
 
     /// Returns the range of tree positions that hold the stream's entries.
     pub fn entry_ranks(&self) -> Range<usize> {
-        self.ranks_after_id(StreamId::ZERO)
+        self.entry_ranks_after_id(StreamId::ZERO)
     }
 
     /// Returns the ranks of the entries whose ID is above `id`.
-    pub fn ranks_after_id(&self, id: StreamId) -> Range<usize> {
+    pub fn entry_ranks_after_id(&self, id: StreamId) -> Range<usize> {
         self.rank_after_id(id)..self.end_of_entries()
     }
 
@@ -220,10 +221,10 @@ impl Collection<'_> {
     pub fn rank_at_or_after(&self, id: StreamId) -> usize {
         let (full_id, [ms, sequence]) = (id.max(StreamId(1)).to_bytes(), id.parts());
         // Search by the packed key, unless the sequence is 0 or the ID lies among unpacked entries. Those need the full ID.
-        let short = PackedKey::from_id(id).filter(|_| sequence > 0 && id.0 > 1).zip(self.tree());
-        let behind_plain = short.and_then(|(short, items)| {
+        let short = PackedEntryId::from_id(id).filter(|_| sequence > 0 && id.0 > 1);
+        let behind_plain = short.zip(self.stream_tree()).and_then(|(short, items)| {
             let rank = items.rank(short.key());
-            let below = rank.checked_sub(1).map(|it| items.at(it));
+            let below = rank.checked_sub(1).map(|it| items.item_at(it));
             below.is_none_or(|it| is_packed(it.name) || entry_id_of(it) < id).then_some(rank)
         });
         match behind_plain {
@@ -246,7 +247,7 @@ impl Collection<'_> {
     /// Returns the position after the last entry. Charges no CPU cost, because older versions charged none.
     pub fn end_of_entries(&self) -> usize {
         let first_record = large::tree_key(Kind::Stream, records::GROUP_DIRECTORY.prefix());
-        self.tree().map_or(0, |items| items.rank(first_record))
+        self.stream_tree().map_or(0, |items| items.rank(first_record))
     }
 
     /// Decodes the entries among the external `items`, using this stream's shared field names.
@@ -259,51 +260,51 @@ impl Collection<'_> {
     }
 
     /// Returns the stream's tree, or `None` if the stream has no elements yet.
-    pub(super) fn tree(&self) -> Option<&Tree> {
+    pub(super) fn stream_tree(&self) -> Option<&Tree> {
         let Storage::Large(large) = &self.storage else { return None };
         Some(&large.items)
     }
 
-    fn item(&self, short: &PackedKey) -> Option<Item<'_>> {
-        self.tree()?.get(short.key())
+    fn find_tree_item(&self, short: &PackedEntryId) -> Option<Item<'_>> {
+        self.stream_tree()?.get(short.key())
     }
 
     fn items_in(&self, ranks: Range<usize>, reverse: bool) -> impl Iterator<Item = Item<'_>> {
         self.charge_lookup_cost(&[]);
-        let mut items = self.tree().map(|it| it.items(ranks));
+        let mut items = self.stream_tree().map(|it| it.items(ranks));
         let next =
             move || if reverse { items.as_mut()?.next_back() } else { items.as_mut()?.next() };
         std::iter::from_fn(next).inspect(|&item| _ = charge_element_read(item.into()))
     }
 
     fn last_entry_is_packed(&self) -> bool {
-        let last = self.tree().zip(self.end_of_entries().checked_sub(1));
-        last.is_some_and(|(items, rank)| is_packed(items.at(rank).name))
+        let last = self.stream_tree().zip(self.end_of_entries().checked_sub(1));
+        last.is_some_and(|(items, rank)| is_packed(items.item_at(rank).name))
     }
 
-    /// Removes the records of shared field names that only deleted entries used. The deleted entries were directly
-    /// before the position that `rank_in` returns.
-    fn prune_name_pages(&mut self, rank_in: impl FnOnce(&Self) -> usize) {
-        let newest = self.newest_name_page();
-        let Some(items) = self.tree().filter(|_| newest > 0) else { return };
+    /// Stream entries share their field names through separate records. After a deletion, this removes the records that
+    /// are no longer used. `rank_in` returns the position just after the deleted entries.
+    fn prune_field_name_pages(&mut self, rank_in: impl FnOnce(&Self) -> usize) {
+        let newest = self.newest_field_name_page();
+        let Some(items) = self.stream_tree().filter(|_| newest > 0) else { return };
         // Unpacked entries sort either before all packed entries, or after them, next to the metadata records.
         let rank = rank_in(self);
         let page_of = |mut item: Item<'_>| match item.order {
             _ if is_packed(item.name) => Some(FieldNamesRef::decode(&mut item.value).page),
-            PACKABLE_ID_MS_END.. => Some(newest),
+            FIRST_UNPACKABLE_ID_MS.. => Some(newest),
             _ => None,
         };
         let [before, after] = [rank.wrapping_sub(1), rank]
-            .map(|rank| (rank < items.len()).then(|| items.at(rank)).and_then(page_of));
-        self.remove_name_pages(before.map_or(0, |it| it.saturating_add(1))..after.unwrap_or(0));
+            .map(|rank| (rank < items.len()).then(|| items.item_at(rank)).and_then(page_of));
+        let first_unused = before.map_or(0, |it| it.saturating_add(1));
+        self.remove_field_name_pages(first_unused..after.unwrap_or(0));
     }
 }
 
 #[inline]
 fn decode_entry<'a>(names: &mut FieldNameResolver<'a>, item: Item<'a>) -> StreamEntry<'a> {
     let Item { name, value, .. } = item;
-    let fields =
-        if is_packed(name) { names.fields(value) } else { EntryFields::from_unpacked(value) };
+    let fields = if is_packed(name) { names.fields(value) } else { EntryFields::from_plain(value) };
     StreamEntry { id: entry_id_of(item), fields }
 }
 
@@ -315,22 +316,25 @@ pub(crate) fn is_entry(name: &[u8]) -> bool {
 /// Returns whether an untrusted item is a well-formed stream header, entry or metadata record.
 pub(crate) fn is_valid_item(item: Item<'_>) -> bool {
     let Item { name, value, .. } = item;
+    let names_prefix = FIELD_NAME_PAGES_SECTION.prefix();
     match entry_id_of(item) {
         id if is_packed(name) => {
-            PackedKey::from_id(id).is_some_and(|it| it.key() == item.key()) && !value.is_empty()
+            PackedEntryId::from_id(id).is_some_and(|it| it.key() == item.key()) && !value.is_empty()
         }
-        _ if name.starts_with(FIELD_NAME_PAGES.prefix()) && value.len() > NAME_PAGE_BYTES => false,
-        _ if name.len() != ID_BYTES => records::is_record_name(name) && value.len() <= VALUE_MAX,
+        _ if name.starts_with(names_prefix) && value.len() > FIELD_NAME_PAGE_BYTES_MAX => false,
+        _ if name.len() != ID_BYTES => {
+            records::is_metadata_record_name(name) && value.len() <= VALUE_MAX
+        }
         StreamId::ZERO => matches!(value.len(), SHORT_HEADER_BYTES | LONG_HEADER_BYTES),
         _ => arguments_of(value).is_some_and(|strings| strings.len() % 2 == 0),
     }
 }
 
-pub(crate) fn needs_consumer_groups(Element { name, value }: Element<'_>) -> bool {
-    records::is_record_name(name) || !is_entry(name) && value.len() == LONG_HEADER_BYTES
+pub(crate) fn uses_consumer_group_format(Element { name, value }: Element<'_>) -> bool {
+    records::is_metadata_record_name(name) || !is_entry(name) && value.len() == LONG_HEADER_BYTES
 }
 
-pub(crate) fn needs_version_6(element: Element<'_>) -> bool {
+pub(crate) fn needs_cluster_version_6(element: Element<'_>) -> bool {
     is_packed(element.name)
-        || records::is_record_name(element.name) && group::needs_version_6(element)
+        || records::is_metadata_record_name(element.name) && group::needs_cluster_version_6(element)
 }

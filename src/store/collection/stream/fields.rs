@@ -1,8 +1,7 @@
-//! The fields of an entry, in its two stored forms.
+//! The two encodings of a stream entry's fields.
 //!
-//! A *plain* entry encodes them like a call's arguments. A *packed* one, from cluster version 6 on, holds only its
-//! values, and says where its names are (`field_names`). A restore can load any bytes, so any bytes decode to at least one
-//! field.
+//! A *plain* entry has length-prefixed names and values. A *packed* one (cluster version 6 on) has only values, and
+//! refers to shared names (`field_names`). Restored data may be corrupt, so any bytes decode to at least one field.
 
 use std::borrow::Cow;
 
@@ -17,19 +16,20 @@ const LENGTH_BYTES: usize = 4;
 /// The names and values of an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryFields<'a> {
-    /// The encoded fields of an unpacked stream entry, or only the values of a packed one (the last without a length).
+    /// The entry's encoded field names and values. If the names are shared with other entries (packed), this has only
+    /// the values, the last one without a length prefix.
     bytes: &'a [u8],
     /// For a packed entry, the field count and the encoded field names.
     names: Option<(usize, &'a [u8])>,
 }
 
 impl<'a> EntryFields<'a> {
-    /// Returns the unpacked size of these names and values, which size limits are checked against.
+    /// Returns the size of a stream entry's field names and values when not packed. Size limits apply to this size.
     pub fn unpacked_size_of<'t>(strings: impl IntoIterator<Item = &'t [u8]>) -> usize {
         strings.into_iter().map(|text| LENGTH_BYTES + text.len()).sum()
     }
 
-    pub(super) const fn from_unpacked(bytes: &'a [u8]) -> Self {
+    pub(super) const fn from_plain(bytes: &'a [u8]) -> Self {
         Self { bytes, names: None }
     }
 
@@ -39,14 +39,14 @@ impl<'a> EntryFields<'a> {
         Self { bytes: values, names: Some((count, names)) }
     }
 
-    /// Creates the fields of a packed entry that stores its names inline, before its values.
-    pub(super) fn with_inline_names(bytes: &'a [u8]) -> Self {
+    /// Parses a packed stream entry that stores its own field names, followed by their values.
+    pub(super) fn with_inline_field_names(bytes: &'a [u8]) -> Self {
         let mut values = bytes;
         (0..take_field_count(&mut values)).for_each(|_| _ = take_string(&mut values));
         Self::from_packed(bytes, values)
     }
 
-    /// Whether the entry is packed, so that its names are not part of its [stored size](Self::stored_size).
+    /// Whether the entry's field names are shared, and so not counted in its [stored size](Self::stored_size).
     pub const fn is_packed(&self) -> bool {
         self.names.is_some()
     }

@@ -7,7 +7,7 @@ use sunstar_base::Rules;
 use sunstar_rdb::StreamId;
 
 use super::records::{
-    GROUP_DIRECTORY, RecordSection, TYPE_OFFSET, Tag, decode_varints, group_number_of,
+    GROUP_DIRECTORY, MetadataSection, RecordType, TYPE_OFFSET, decode_varints, group_number_of,
 };
 use crate::collection::element::Element;
 use crate::collection::value::Collection;
@@ -23,21 +23,21 @@ pub struct StreamGroup {
     /// The most recently assigned consumer ID. Only increases.
     last_consumer_id: u64,
     /// The serial number of the newest delivery, which orders those of one millisecond. Increases.
-    pub(super) delivery_serial: u64,
-    pub(super) table_layout: TableLayout,
-    /// The wrapping count of rows ever added to the pending-by-ID table. Only for the `TimeSearchable` layout.
+    pub(super) last_delivery_serial: u64,
+    pub(super) table_layout: PendingTableLayout,
+    /// How many pending entries were ever inserted, wrapping on overflow. Kept only in the `IndexedByTime` layout.
     pub(super) inserted_rows: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TableLayout {
+pub(super) enum PendingTableLayout {
     /// Pending entries are indexed by ID and by consumer. Cluster version 5 creates this layout.
     NoTimeIndex = 0,
     /// Pending entries are indexed by ID, by consumer and by delivery time. The time index is built on first use.
     SortedByTime = 1,
-    /// Pending entries are indexed by ID and by consumer, with each block's oldest delivery for searches by time.
-    /// Acknowledged entries are removed in batches. From cluster version 6.
-    TimeSearchable = 2,
+    /// The layout from cluster version 6 on. Pending entries are indexed by ID and by consumer, and each index block
+    /// records its oldest delivery time, to speed up searches by time. Acknowledged entries are removed in batches.
+    IndexedByTime = 2,
 }
 
 /// A consumer's number in its group.
@@ -87,36 +87,38 @@ impl Collection<'_> {
         (last_id, entries_read): (StreamId, Option<u64>),
         rules: Rules,
     ) -> StreamGroup {
+        use PendingTableLayout::{IndexedByTime, NoTimeIndex};
         let number = group_number_of(self.at(self.len() - 1)).saturating_add(1);
         let is_searchable = rules.searches_pending_entries();
-        let table_layout =
-            if is_searchable { TableLayout::TimeSearchable } else { TableLayout::NoTimeIndex };
+        let table_layout = if is_searchable { IndexedByTime } else { NoTimeIndex };
         let group =
             StreamGroup { last_id, entries_read, number, table_layout, ..StreamGroup::decode(&[]) };
-        if group.is_time_searchable() && last_id == StreamId::ZERO {
+        if group.has_time_index() && last_id == StreamId::ZERO {
             self.mark_untrimmable(&[], StreamId::MAX);
         }
-        // Each consumer group keeps this record, so the stream's last element reveals the highest group number in use.
-        group.section(Tag::PendingCounts).put_numbers(self, &ConsumerId::UNOWNED.key(), &[0]);
+        // Write this record even with a zero count. Records sort by consumer group number, so if every group has one,
+        // the stream's last record shows the highest number in use.
+        let counts = group.section(RecordType::PendingCounts);
+        counts.put_varints(self, &ConsumerId::UNOWNED.key(), &[0]);
         self.put_group(name, &group);
         group
     }
 
     /// Writes a modified consumer group's record back to the stream.
     pub fn put_group(&mut self, name: &[u8], group: &StreamGroup) {
-        let StreamGroup { number, last_consumer_id, delivery_serial, inserted_rows, .. } = *group;
+        let StreamGroup { number, last_consumer_id, inserted_rows, .. } = *group;
+        let serial = group.last_delivery_serial;
         let ([ms, sequence], read) =
             (group.last_id.parts(), encode_optional_u64(group.entries_read));
         let layout = group.table_layout as u64;
-        let numbers =
-            [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserted_rows];
-        let count = 7 + usize::from(group.is_time_searchable());
-        GROUP_DIRECTORY.put_numbers(self, name, &numbers[..count]);
+        let numbers = [number, ms, sequence, read, last_consumer_id, serial, layout, inserted_rows];
+        let count = 7 + usize::from(group.has_time_index());
+        GROUP_DIRECTORY.put_varints(self, name, &numbers[..count]);
     }
 
     /// Removes a group with its consumers and pending entries.
     pub fn remove_group(&mut self, name: &[u8], group: &StreamGroup) {
-        let [first, last] = [Tag::NameDirectory, Tag::LastSummaryLevel]
+        let [first, last] = [RecordType::ConsumerNameIndex, RecordType::LastAgeSummaryLevel]
             .map(|it| group.section(it).rank_range(self));
         self.remove_range(first.start..last.end);
         GROUP_DIRECTORY.remove(self, name);
@@ -130,7 +132,7 @@ impl StreamGroup {
 
     /// Returns the group's consumer called `name`.
     pub fn consumer(&self, stream: &Collection<'_>, name: &[u8]) -> Option<Consumer> {
-        self.section(Tag::NameDirectory).get(stream, name).map(Consumer::decode)
+        self.section(RecordType::ConsumerNameIndex).get(stream, name).map(Consumer::decode)
     }
 
     /// Returns the group's consumers, sorted by name.
@@ -138,18 +140,18 @@ impl StreamGroup {
         &self,
         stream: &'a Collection<'a>,
     ) -> impl Iterator<Item = (&'a [u8], Consumer)> + use<'a> {
-        let records = self.section(Tag::NameDirectory).records_from(stream, &[]);
+        let records = self.section(RecordType::ConsumerNameIndex).records_from(stream, &[]);
         records.map(|it| (it.name, Consumer::decode(it.value)))
     }
 
     /// Returns the number of consumers in the group.
     pub fn consumer_count(&self, stream: &Collection<'_>) -> usize {
-        self.section(Tag::NameDirectory).rank_range(stream).len()
+        self.section(RecordType::ConsumerNameIndex).rank_range(stream).len()
     }
 
     /// Returns a consumer's name, which is empty for [`ConsumerId::UNOWNED`].
     pub fn consumer_name<'a>(&self, stream: &'a Collection<'_>, id: ConsumerId) -> &'a [u8] {
-        self.section(Tag::ConsumerNames).get(stream, &id.key()).unwrap_or_default()
+        self.section(RecordType::ConsumerNames).get(stream, &id.key()).unwrap_or_default()
     }
 
     /// Adds a consumer, whose name must not exist in the group yet.
@@ -161,7 +163,7 @@ impl StreamGroup {
     ) -> Consumer {
         self.last_consumer_id = self.last_consumer_id.saturating_add(1);
         let consumer = Consumer { id: ConsumerId(self.last_consumer_id), seen_ms, active_ms: None };
-        self.section(Tag::ConsumerNames).put(stream, &consumer.id.key(), name);
+        self.section(RecordType::ConsumerNames).put(stream, &consumer.id.key(), name);
         self.put_consumer(stream, name, &consumer);
         consumer
     }
@@ -169,42 +171,41 @@ impl StreamGroup {
     /// Writes a modified consumer's record back to the stream.
     pub fn put_consumer(&self, stream: &mut Collection<'_>, name: &[u8], consumer: &Consumer) {
         let numbers = [consumer.id.0, consumer.seen_ms, encode_optional_u64(consumer.active_ms)];
-        self.section(Tag::NameDirectory).put_numbers(stream, name, &numbers);
+        self.section(RecordType::ConsumerNameIndex).put_varints(stream, name, &numbers);
     }
 
     /// Removes a consumer that has no pending entries.
     pub fn remove_consumer(&self, stream: &mut Collection<'_>, name: &[u8], id: ConsumerId) {
         // Flush deferred acknowledgements first, or they would later recreate the consumer's count record.
         self.flush_acks(stream);
-        self.section(Tag::NameDirectory).remove(stream, name);
-        self.section(Tag::ConsumerNames).remove(stream, &id.key());
-        self.section(Tag::PendingCounts).remove(stream, &id.key());
+        self.section(RecordType::ConsumerNameIndex).remove(stream, name);
+        self.section(RecordType::ConsumerNames).remove(stream, &id.key());
+        self.section(RecordType::PendingCounts).remove(stream, &id.key());
     }
 
     /// Returns whether the group's pending entries can be searched by delivery time.
-    pub const fn is_time_searchable(&self) -> bool {
-        matches!(self.table_layout, TableLayout::TimeSearchable)
+    pub const fn has_time_index(&self) -> bool {
+        matches!(self.table_layout, PendingTableLayout::IndexedByTime)
     }
 
-    pub(super) const fn section(&self, topic: Tag) -> RecordSection {
-        RecordSection::new(self.number, topic)
+    pub(super) const fn section(&self, topic: RecordType) -> MetadataSection {
+        MetadataSection::new(self.number, topic)
     }
 
     pub(super) fn decode(value: &[u8]) -> Self {
-        let [number, ms, sequence, read, last_consumer_id, delivery_serial, layout, inserted_rows] =
+        let [number, ms, sequence, read, last_consumer_id, serial, layout, inserted_rows] =
             decode_varints(value);
-        let (last_id, entries_read) = (StreamId::new(ms, sequence), read.checked_sub(1));
         let table_layout = match layout {
-            0 => TableLayout::NoTimeIndex,
-            1 => TableLayout::SortedByTime,
-            _ => TableLayout::TimeSearchable,
+            0 => PendingTableLayout::NoTimeIndex,
+            1 => PendingTableLayout::SortedByTime,
+            _ => PendingTableLayout::IndexedByTime,
         };
         Self {
-            last_id,
-            entries_read,
+            last_id: StreamId::new(ms, sequence),
+            entries_read: read.checked_sub(1),
             number,
             last_consumer_id,
-            delivery_serial,
+            last_delivery_serial: serial,
             table_layout,
             inserted_rows,
         }
@@ -222,9 +223,9 @@ fn encode_optional_u64(number: Option<u64>) -> u64 {
     number.map_or(0, |it| it.wrapping_add(1))
 }
 
-pub(super) fn needs_version_6(record: Element<'_>) -> bool {
+pub(super) fn needs_cluster_version_6(record: Element<'_>) -> bool {
     match (group_number_of(record), record.name[TYPE_OFFSET]) {
-        (0, 0) => StreamGroup::decode(record.value).is_time_searchable(),
-        (group, topic) => group == 0 || topic > Tag::PendingByTime as u8,
+        (0, 0) => StreamGroup::decode(record.value).has_time_index(),
+        (group, topic) => group == 0 || topic > RecordType::PendingByTime as u8,
     }
 }

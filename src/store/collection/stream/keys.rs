@@ -1,7 +1,7 @@
-//! The keys of entries in the tree.
+//! The B-tree keys of stream entries.
 //!
-//! An entry's order is the milliseconds of its ID. A plain entry's name is the whole ID, and a packed one's only the
-//! sequence number. Such a short name sorts behind the plain ones of its millisecond, and before the records.
+//! A key is the ID's milliseconds plus a name: the whole ID for a plain entry, or only the sequence number for a packed
+//! (compactly encoded) one. Within a millisecond, plain entries sort first, then packed ones, then metadata records.
 //!
 //! **Invariant:** no plain entry follows a packed one of the same millisecond, so the tree is in the order of IDs.
 
@@ -12,17 +12,17 @@ use crate::tree::{Item, Key};
 /// The first name byte of a packed stream entry is this tag plus the byte length of its ID's sequence number.
 const PACKED_NAME_TAG: u8 = 0xF0;
 
-/// Stream entries whose ID has at least this millisecond part are never stored in packed form, because their full IDs
-/// sort after the short names of packed entries.
-pub(super) const PACKABLE_ID_MS_END: u64 = (PACKED_NAME_TAG as u64) << 56;
+/// Only stream IDs whose millisecond part is below this get the compact tree key. A higher ID keeps its full-length
+/// key, which sorts after the compact ones.
+pub(super) const FIRST_UNPACKABLE_ID_MS: u64 = (PACKED_NAME_TAG as u64) << 56;
 
-pub(super) struct PackedKey {
+pub(super) struct PackedEntryId {
     ms: u64,
     bytes: [u8; 9],
     name_offset: usize,
 }
 
-impl PackedKey {
+impl PackedEntryId {
     /// Returns the packed tree key for a stream ID, or `None` if the ID cannot be packed.
     #[inline]
     pub(super) fn from_id(id: StreamId) -> Option<Self> {
@@ -31,7 +31,7 @@ impl PackedKey {
         bytes[1..].copy_from_slice(&sequence.to_be_bytes());
         let zeros = u8::try_from(sequence.leading_zeros() / 8).expect("at most eight");
         bytes[usize::from(zeros)] = PACKED_NAME_TAG + 8 - zeros;
-        let is_packable = ms < PACKABLE_ID_MS_END && id != StreamId::ZERO;
+        let is_packable = ms < FIRST_UNPACKABLE_ID_MS && id != StreamId::ZERO;
         is_packable.then_some(Self { ms, bytes, name_offset: zeros.into() })
     }
 
@@ -41,7 +41,7 @@ impl PackedKey {
     }
 }
 
-/// Returns whether a stream element's `name` has the short format that packed entries use.
+/// Returns whether `name`, a stream entry's key in the tree, is in the compact form instead of a full 16-byte ID.
 #[inline]
 pub(crate) const fn is_packed(name: &[u8]) -> bool {
     matches!(name, [first, ..] if *first >= PACKED_NAME_TAG && name.len() <= 9)

@@ -23,7 +23,9 @@ mod summaries;
 mod trim_frontier;
 
 pub use self::entries::{EntryFinder, StreamEntry, StreamHeader};
-pub(super) use self::entries::{is_entry, is_valid_item, needs_consumer_groups, needs_version_6};
+pub(super) use self::entries::{
+    is_entry, is_valid_item, needs_cluster_version_6, uses_consumer_group_format,
+};
 pub use self::fields::EntryFields;
 pub use self::group::{Consumer, ConsumerId, StreamGroup};
 pub(super) use self::keys::is_packed;

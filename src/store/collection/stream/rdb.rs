@@ -11,7 +11,7 @@ use crate::collection::value::Collection;
 impl Collection<'_> {
     /// Returns the stream's counters and consumer groups: everything but its entries and last ID.
     pub(crate) fn stream_state(&self) -> StreamState {
-        let StreamHeader { max_deleted_id: deleted, removed_count, .. } = self.header();
+        let StreamHeader { max_deleted_id: deleted, removed_count, .. } = self.stream_header();
         let groups = self.groups().map(|(name, group)| self.export_group(name, &group)).collect();
         StreamState { max_deleted_id: deleted, removed_count, groups }
     }
@@ -46,7 +46,11 @@ impl Collection<'_> {
         check: impl Fn(&Self) -> Result<(), E>,
     ) -> Result<(), E> {
         let (max_deleted_id, removed_count) = (state.max_deleted_id, state.removed_count);
-        self.set_header(StreamHeader { max_deleted_id, removed_count, ..self.header() });
+        self.set_stream_header(StreamHeader {
+            max_deleted_id,
+            removed_count,
+            ..self.stream_header()
+        });
         state.groups.iter().try_for_each(|group| {
             self.import_group(group, rules);
             check(self)
@@ -68,12 +72,12 @@ impl Collection<'_> {
             time_ms: entry.delivered_ms,
             count: entry.deliveries,
         });
-        group.update(self, &ids, &mut |_, _, _| {
-            deliveries.next().map_or(PendingUpdate::Keep, PendingUpdate::Set)
+        group.update_pending(self, &ids, &mut |_, _, _| {
+            deliveries.next().map_or(PendingUpdate::Keep, PendingUpdate::SetDelivery)
         });
         // Re-add the unowned pending entries, to restore the order in which `XNACK` released them.
-        group.update(self, &source.unowned_pending, &mut |_, _, old| {
-            old.map_or(PendingUpdate::Keep, PendingUpdate::Set)
+        group.update_pending(self, &source.unowned_pending, &mut |_, _, old| {
+            old.map_or(PendingUpdate::Keep, PendingUpdate::SetDelivery)
         });
         self.put_group(&source.name, &group);
     }

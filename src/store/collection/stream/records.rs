@@ -11,24 +11,29 @@ use crate::collection::element::{Element, Kind};
 use crate::collection::large;
 use crate::collection::value::{Collection, charge_element_read};
 
-/// Offsets in a record's name: the maximum ID (so that records sort last), the group number, then the record type.
-const GROUP_OFFSET: usize = 16;
-pub(super) const TYPE_OFFSET: usize = GROUP_OFFSET + 8;
-const PREFIX_BYTES: usize = TYPE_OFFSET + 1;
+/// Offsets in a record's name, which consists of the highest stream ID (so that records sort after all entries), the
+/// consumer group's number, and the record type.
+const GROUP_NUMBER_OFFSET: usize = 16;
+pub(super) const TYPE_OFFSET: usize = GROUP_NUMBER_OFFSET + 8;
+const RECORD_NAME_PREFIX_BYTES: usize = TYPE_OFFSET + 1;
 
 /// The stream's records that list its consumer groups by name. They use group number 0, which no group has.
-pub(super) const GROUP_DIRECTORY: RecordSection = RecordSection::new(0, Tag::NameDirectory);
+pub(super) const GROUP_DIRECTORY: MetadataSection =
+    MetadataSection::new(0, RecordType::ConsumerNameIndex);
 
-/// The stream-wide record sections for shared field names and for the state of `XTRIM ACKED`.
-pub(super) const FIELD_NAME_PAGES: RecordSection = RecordSection::with_raw_type(0, 1);
-pub(super) const TRIM_FRONTIER: RecordSection = RecordSection::with_raw_type(0, 2);
-pub(super) const TRIM_CANDIDATES: RecordSection = RecordSection::with_raw_type(0, 3);
+/// The sections of a stream's metadata that hold its deduplicated field names and the progress of `XTRIM ACKED`.
+pub(super) const FIELD_NAME_PAGES_SECTION: MetadataSection =
+    MetadataSection::from_group_and_type_byte(0, 1);
+pub(super) const TRIM_FRONTIER_SECTION: MetadataSection =
+    MetadataSection::from_group_and_type_byte(0, 2);
+pub(super) const TRIM_CANDIDATES_SECTION: MetadataSection =
+    MetadataSection::from_group_and_type_byte(0, 3);
 
 /// The type of a consumer group's metadata record.
 #[derive(Clone, Copy)]
-pub(super) enum Tag {
+pub(super) enum RecordType {
     /// The records that map consumer names to consumers.
-    NameDirectory = 0,
+    ConsumerNameIndex = 0,
     /// Consumer names by consumer ID.
     ConsumerNames = 1,
     PendingCounts = 2,
@@ -38,39 +43,37 @@ pub(super) enum Tag {
     PendingByTime = 5,
     /// The recently acknowledged stream entries that are not yet removed from the tables of pending entries.
     DeferredAcks = 6,
-    /// Pending entries by consumer, with delivery times. The next odd numbers are its index of oldest deliveries.
-    ByConsumerWithTime = 7,
-    /// The index of the oldest delivery in each block of `PendingById`. Its higher levels use the following even numbers.
-    OldestPendingIndex = 8,
-    /// The highest record type that a level of an index of oldest deliveries may use.
-    LastSummaryLevel = 254,
+    /// Pending entries sorted by consumer, with delivery times. Types 9, 11, … index them by oldest delivery.
+    PendingByConsumerWithTime = 7,
+    /// A multi-level index of the oldest delivery per block of `PendingById`. Higher levels use types 10, 12 and so on.
+    AgeSummary = 8,
+    /// The upper bound on record types for the indexes of oldest pending entries, which use one type per index level.
+    LastAgeSummaryLevel = 254,
 }
 
-/// The contiguous, key-sorted records of one consumer group and record type.
+/// The contiguous, key-sorted records of one record type, for one consumer group or for the whole stream.
 #[derive(Clone, Copy)]
-pub(super) struct RecordSection([u8; PREFIX_BYTES]);
+pub(super) struct MetadataSection([u8; RECORD_NAME_PREFIX_BYTES]);
 
-impl RecordSection {
-    pub(super) const fn new(group: u64, topic: Tag) -> Self {
-        Self::with_raw_type(group, topic as u8)
+impl MetadataSection {
+    pub(super) const fn new(group: u64, topic: RecordType) -> Self {
+        Self::from_group_and_type_byte(group, topic as u8)
     }
 
-    const fn with_raw_type(group: u64, topic: u8) -> Self {
-        let mut prefix = [0xFF; PREFIX_BYTES];
-        let (number, last) =
-            prefix.split_at_mut(GROUP_OFFSET).1.split_at_mut(TYPE_OFFSET - GROUP_OFFSET);
+    const fn from_group_and_type_byte(group: u64, topic: u8) -> Self {
+        let mut prefix = [0xFF; RECORD_NAME_PREFIX_BYTES];
+        let (_, rest) = prefix.split_at_mut(GROUP_NUMBER_OFFSET);
+        let (number, last) = rest.split_at_mut(TYPE_OFFSET - GROUP_NUMBER_OFFSET);
         number.copy_from_slice(&group.to_be_bytes());
         last[0] = topic;
         Self(prefix)
     }
 
-    /// Returns the records that hold the next level of this table's index of oldest deliveries. Levels grow only
-    /// logarithmically with the writes, so their record type numbers do not run out.
+    /// Returns where the next level up is stored in the index that finds the oldest pending entry. Each level uses up a
+    /// record type number, but they do not run out, because the level count is logarithmic in the writes.
     pub(super) fn summary_section(mut self) -> Option<Self> {
-        let topic =
-            self.0[TYPE_OFFSET].checked_add(2).filter(|&it| it <= Tag::LastSummaryLevel as u8)?;
-        self.0[TYPE_OFFSET] = topic;
-        Some(self)
+        self.0[TYPE_OFFSET] = self.0[TYPE_OFFSET].checked_add(2)?;
+        (self.0[TYPE_OFFSET] <= RecordType::LastAgeSummaryLevel as u8).then_some(self)
     }
 
     pub(super) const fn prefix(&self) -> &[u8] {
@@ -87,7 +90,7 @@ impl RecordSection {
         stream: &'a Collection<'_>,
         key: &[u8],
     ) -> Option<&'a [u8]> {
-        let items = stream.tree()?;
+        let items = stream.stream_tree()?;
         self.with_record_name(key, |name| items.get((u64::MAX, name))).map(|it| it.value)
     }
 
@@ -95,7 +98,7 @@ impl RecordSection {
         self.with_record_name(key, |name| stream.put(name, value));
     }
 
-    pub(super) fn put_numbers(self, stream: &mut Collection<'_>, key: &[u8], numbers: &[u64]) {
+    pub(super) fn put_varints(self, stream: &mut Collection<'_>, key: &[u8], numbers: &[u64]) {
         let mut value = Vec::with_capacity(size_of_val(numbers));
         for &number in numbers {
             push_varint(&mut value, number);
@@ -110,7 +113,7 @@ impl RecordSection {
     pub(super) fn rank_range(self, stream: &Collection<'_>) -> Range<usize> {
         let mut next = self;
         next.0[TYPE_OFFSET] += 1;
-        self.rank(stream, &[])..next.rank(stream, &[])
+        self.record_rank(stream, &[])..next.record_rank(stream, &[])
     }
 
     /// Returns the section's records from `key` on, with the section prefix stripped from their names.
@@ -120,40 +123,42 @@ impl RecordSection {
         key: &[u8],
     ) -> impl Iterator<Item = Element<'a>> + use<'a> {
         let mut items = self.with_record_name(key, |name| {
-            // Charge the CPU cost of two lookups (rank, then element), so that old log entries replay at the same cost.
+            // This is one lookup, but charge for two (rank, then element), so old log entries replay at their original
+            // cost.
             stream.charge_lookup_cost(name);
             stream.charge_lookup_cost(&[]);
-            stream.tree().map(|tree| tree.items_from((u64::MAX, name)))
+            stream.stream_tree().map(|tree| tree.items_from((u64::MAX, name)))
         });
-        let later =
-            std::iter::from_fn(move || Some(charge_element_read(items.as_mut()?.next()?.into())));
+        let later = std::iter::from_fn(move || items.as_mut()?.next());
+        let later = later.map(|item| charge_element_read(item.into()));
         later.map_while(move |it| Some(Element { name: it.name.strip_prefix(&self.0)?, ..it }))
     }
 
-    pub(super) fn rank(self, stream: &Collection<'_>, key: &[u8]) -> usize {
+    pub(super) fn record_rank(self, stream: &Collection<'_>, key: &[u8]) -> usize {
         self.with_record_name(key, |name| stream.rank_of(large::tree_key(Kind::Stream, name)))
     }
 
     /// Calls `work` with the full record name for `key`. Short names avoid allocation, as each `XACK` needs several.
     fn with_record_name<T>(self, key: &[u8], work: impl FnOnce(&[u8]) -> T) -> T {
         let mut short = [0; 96];
-        let Some(name) = short.get_mut(..PREFIX_BYTES + key.len()) else {
-            // Truncating the key is harmless, because no record has a name this long.
+        let Some(name) = short.get_mut(..RECORD_NAME_PREFIX_BYTES + key.len()) else {
+            // Truncating an oversized key cannot cause a false match: the name is still longer than that of any record.
             return work(&[&self.0, &key[..key.len().min(VALUE_MAX)]].concat());
         };
-        name[..PREFIX_BYTES].copy_from_slice(&self.0);
-        name[PREFIX_BYTES..].copy_from_slice(key);
+        name[..RECORD_NAME_PREFIX_BYTES].copy_from_slice(&self.0);
+        name[RECORD_NAME_PREFIX_BYTES..].copy_from_slice(key);
         work(name)
     }
 }
 
-pub(super) fn is_record_name(name: &[u8]) -> bool {
-    (PREFIX_BYTES..=VALUE_MAX).contains(&name.len()) && StreamId::from_bytes(name) == StreamId::MAX
+pub(super) fn is_metadata_record_name(name: &[u8]) -> bool {
+    (RECORD_NAME_PREFIX_BYTES..=VALUE_MAX).contains(&name.len())
+        && StreamId::from_bytes(name) == StreamId::MAX
 }
 
 /// Returns the number of the consumer group that a stream element belongs to, or 0 if there is none.
 pub(super) fn group_number_of(element: Element<'_>) -> u64 {
-    let number = element.name.get(GROUP_OFFSET..).and_then(<[u8]>::first_chunk);
+    let number = element.name.get(GROUP_NUMBER_OFFSET..).and_then(<[u8]>::first_chunk);
     number.map_or(0, |number| u64::from_be_bytes(*number))
 }
 

@@ -16,34 +16,35 @@ use std::ops::Range;
 
 use sunstar_meter as meter;
 
-use super::records::{RecordSection, push_varint, take_varint};
+use super::records::{MetadataSection, push_varint, take_varint};
 use crate::collection::value::Collection;
 
-/// The size per column, in bytes, above which a block is split. The base row plus one row always fit.
-const BLOCK_BYTES_PER_COLUMN: usize = 48;
+/// A block of rows is split once it exceeds this many bytes times the number of columns. That always leaves room for
+/// one row and the base values that rows are delta-encoded against.
+const BLOCK_SPLIT_BYTES_PER_COLUMN: usize = 48;
 
 /// The CPU cost, in instructions, that a command is charged for decoding or encoding one table row.
 const ROW_CPU_COST: u64 = 4;
 
-/// The upper key bound, in each column, of a table's last (*open*) block, which therefore takes all appended rows.
+/// The upper bound in each key column of a table's last block. No key exceeds it, so appended rows go there.
 pub(super) const MAX_KEY: u64 = u64::MAX;
 
 /// A sorted table of stream metadata. Each row has `N` numbers, of which the first `K` form a unique key.
 #[derive(Clone, Copy)]
 pub(super) struct RowTable<const K: usize, const N: usize> {
-    pub(super) section: RecordSection,
+    pub(super) section: MetadataSection,
     /// An optional index of each block's oldest delivery, used to find idle pending entries without a full scan.
-    pub(super) age_summary: Option<OldestRowIndex<N>>,
+    pub(super) age_summary: Option<AgeSummary<N>>,
 }
 
 /// The time and serial number of a delivery. Lower values are older.
 pub(super) type DeliveryAge = [u64; 2];
 
-/// Where a table's index of each block's oldest delivery is stored, and how to get a row's delivery time.
+/// An index of the oldest delivery time in each block of rows: where it is stored, and how to read a row's time.
 #[derive(Clone, Copy)]
-pub(super) struct OldestRowIndex<const N: usize> {
-    pub(super) section: RecordSection,
-    pub(super) row_age: fn(&[u64; N]) -> DeliveryAge,
+pub(super) struct AgeSummary<const N: usize> {
+    pub(super) section: MetadataSection,
+    pub(super) delivery_age_of_row: fn(&[u64; N]) -> DeliveryAge,
 }
 
 /// A cursor for updating rows. While the keys ascend, each block is read and written only once.
@@ -54,22 +55,22 @@ pub(super) struct RowCursor<const K: usize, const N: usize> {
 
 /// A working copy of a block of rows, with the cursor's position in it.
 struct RowBlock<const K: usize, const N: usize> {
-    upper: [u64; K],
-    base_row: [u64; N],
+    upper_key_bound: [u64; K],
+    delta_base_row: [u64; N],
     /// The block's encoded base row, followed by its rows as deltas from the base. Empty if there are no rows.
     bytes: Vec<u8>,
     /// The offset of the first row in `bytes`.
     offset: usize,
-    /// The cursor's key (at most `upper`), and the byte range of that key's row, which is empty if the row is absent.
-    seek_key: [u64; K],
+    /// The key last sought, at most `upper_key_bound`, and where its row is in `bytes`. The range is empty if it has no row.
+    cursor_key: [u64; K],
     row_range: Range<usize>,
     is_changed: bool,
-    /// Whether the block's oldest delivery may have changed, so that the index of oldest deliveries needs an update.
+    /// Whether the earliest delivery time among this block's pending entries may have changed, and must be reindexed.
     age_stale: bool,
 }
 
 impl<const K: usize, const N: usize> RowTable<K, N> {
-    pub(super) const fn without_summary(section: RecordSection) -> Self {
+    pub(super) const fn without_age_summary(section: MetadataSection) -> Self {
         Self { section, age_summary: None }
     }
 
@@ -79,7 +80,8 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         key: [u64; K],
     ) -> impl Iterator<Item = [u64; N]> + use<'a, K, N> {
         let blocks = self.section.records_from(stream, key.map(u64::to_be_bytes).as_flattened());
-        blocks.flat_map(|block| rows_in::<N>(block.value)).filter(move |row| row[..K] >= key[..])
+        let rows = blocks.flat_map(|block| decode_block_rows::<N>(block.value));
+        rows.filter(move |row| row[..K] >= key[..])
     }
 
     pub(super) fn last_matching(
@@ -88,17 +90,17 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         is_wanted: impl Fn(&[u64; N]) -> bool,
     ) -> Option<[u64; N]> {
         let mut blocks = stream.range(self.section.rank_range(stream)).rev();
-        blocks.find_map(|block| rows_in(block.value).filter(&is_wanted).last())
+        blocks.find_map(|block| decode_block_rows(block.value).filter(&is_wanted).last())
     }
 
     /// Returns the rows of the block stored under the key `bound`.
-    pub(super) fn block_rows<'a>(
+    pub(super) fn rows_in_block<'a>(
         self,
         stream: &'a Collection<'a>,
         bound: [u64; K],
     ) -> impl Iterator<Item = [u64; N]> + use<'a, K, N> {
         let key = bound.map(u64::to_be_bytes);
-        rows_in(self.section.get(stream, key.as_flattened()).unwrap_or_default())
+        decode_block_rows(self.section.get(stream, key.as_flattened()).unwrap_or_default())
     }
 
     pub(super) const fn cursor(self) -> RowCursor<K, N> {
@@ -111,13 +113,21 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         let (name, value) = found.map(|it| (it.name, it.value)).unwrap_or_default();
         let word =
             |at: usize| name.as_chunks().0.get(at).map_or(MAX_KEY, |it| u64::from_be_bytes(*it));
-        let (upper, mut rows) = (std::array::from_fn(word), value);
-        let base_row = std::array::from_fn(|_| take_varint(&mut rows));
+        let (upper_key_bound, mut rows) = (std::array::from_fn(word), value);
+        let delta_base_row = std::array::from_fn(|_| take_varint(&mut rows));
         let (offset, mut bytes) =
-            (value.len() - rows.len(), Vec::with_capacity(2 * N * BLOCK_BYTES_PER_COLUMN));
+            (value.len() - rows.len(), Vec::with_capacity(2 * N * BLOCK_SPLIT_BYTES_PER_COLUMN));
         bytes.extend_from_slice(value);
-        let (row_range, is_changed, age_stale) = (offset..offset, false, false);
-        RowBlock { upper, base_row, bytes, offset, seek_key: key, row_range, is_changed, age_stale }
+        RowBlock {
+            upper_key_bound,
+            delta_base_row,
+            bytes,
+            offset,
+            cursor_key: key,
+            row_range: offset..offset,
+            is_changed: false,
+            age_stale: false,
+        }
     }
 
     fn store_block(self, stream: &mut Collection<'_>, bound: [u64; K], bytes: &[u8]) {
@@ -131,7 +141,7 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
 
     /// Splits a full block. An appended row starts a new block, so that queue workloads produce full blocks.
     fn split_block(self, stream: &mut Collection<'_>, block: &RowBlock<K, N>) {
-        let rows: Vec<[u64; N]> = rows_in(&block.bytes).collect();
+        let rows: Vec<[u64; N]> = decode_block_rows(&block.bytes).collect();
         let is_at_end = block.row_range.end == block.bytes.len();
         let (left, right) =
             rows.split_at(if is_at_end { rows.len().saturating_sub(1) } else { rows.len() / 2 });
@@ -140,46 +150,48 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
             self.store_block(stream, bound, &encode_block(left));
             self.update_summary(stream, bound, left.iter().copied());
         }
-        self.store_block(stream, block.upper, &encode_block(right));
-        self.update_summary(stream, block.upper, right.iter().copied());
+        self.store_block(stream, block.upper_key_bound, &encode_block(right));
+        self.update_summary(stream, block.upper_key_bound, right.iter().copied());
     }
 }
 
 impl<const K: usize, const N: usize> RowCursor<K, N> {
     /// Moves the cursor to `key`, and returns its row if it exists.
     pub(super) fn seek(&mut self, stream: &mut Collection<'_>, key: [u64; K]) -> Option<[u64; N]> {
-        if self.block.as_ref().is_some_and(|it| key < it.seek_key || key > it.upper) {
-            self.close(stream);
+        if self.block.as_ref().is_some_and(|it| key < it.cursor_key || key > it.upper_key_bound) {
+            self.write_back_block(stream);
         }
         self.block.get_or_insert_with(|| self.table.load_block(stream, key)).seek(key)
     }
 
     /// Sets or removes the row at the key of the preceding `seek`.
-    pub(super) fn set(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
+    pub(super) fn set_or_remove_row(&mut self, stream: &mut Collection<'_>, row: Option<[u64; N]>) {
         let (table, block) = (self.table, self.block.as_mut().expect("a key was sought"));
-        if table.age_summary.is_some() && !block.age_stale && block.upper != [MAX_KEY; K] {
-            // An insert needs no update to the index of oldest deliveries unless its row may be the oldest. Most new
-            // rows are the newest, which one comparison usually shows.
+        let is_indexed = table.age_summary.is_some();
+        if is_indexed && !block.age_stale && block.upper_key_bound != [MAX_KEY; K] {
+            // The block's oldest delivery time must be recomputed unless this inserts a row that is not the oldest. New
+            // rows are usually the newest, so comparing with one existing row is usually enough to show that.
             let first =
                 take_row(&mut &block.bytes[block.offset..]).filter(|_| block.row_range.is_empty());
-            let ages = first.map(|it| decode_row(it, &block.base_row)).zip(row);
-            block.age_stale =
-                ages.is_none_or(|(first, new)| table.row_age(&new) < table.row_age(&first));
+            let ages = first.map(|it| decode_row(it, &block.delta_base_row)).zip(row);
+            block.age_stale = ages.is_none_or(|(first, new)| {
+                table.delivery_age_of_row(&new) < table.delivery_age_of_row(&first)
+            });
         }
-        block.set(row);
-        let is_full =
-            |it: &mut RowBlock<K, N>| row.is_some() && it.bytes.len() > N * BLOCK_BYTES_PER_COLUMN;
-        if let Some(full) = self.block.take_if(is_full) {
+        block.set_or_remove_row(row);
+        let is_full = row.is_some() && block.bytes.len() > N * BLOCK_SPLIT_BYTES_PER_COLUMN;
+        if is_full && let Some(full) = self.block.take() {
             self.table.split_block(stream, &full);
         }
     }
 
     /// Writes the current block back. Changes may be missing from the stream until this is called.
-    pub(super) fn close(&mut self, stream: &mut Collection<'_>) {
+    pub(super) fn write_back_block(&mut self, stream: &mut Collection<'_>) {
         if let Some(block) = self.block.take().filter(|it| it.is_changed) {
-            self.table.store_block(stream, block.upper, &block.bytes);
+            self.table.store_block(stream, block.upper_key_bound, &block.bytes);
             if block.age_stale {
-                self.table.update_summary(stream, block.upper, rows_in(&block.bytes));
+                let rows = decode_block_rows(&block.bytes);
+                self.table.update_summary(stream, block.upper_key_bound, rows);
             }
         }
     }
@@ -191,18 +203,18 @@ impl<const K: usize, const N: usize> RowBlock<K, N> {
         let mut rest = &self.bytes[at..];
         let found = loop {
             let Some(row) = take_row(&mut rest) else { break None };
-            match compare_key(row, &self.base_row, &key) {
+            match compare_key(row, &self.delta_base_row, &key) {
                 Ordering::Less => at = end - rest.len(),
                 Ordering::Equal => break Some(row),
                 Ordering::Greater => break None,
             }
         };
         meter::charge(ROW_CPU_COST + (at - self.row_range.start) as u64 / 4);
-        (self.seek_key, self.row_range) = (key, at..at + found.map_or(0, |row| 1 + row.len()));
-        found.map(|row| decode_row(row, &self.base_row))
+        (self.cursor_key, self.row_range) = (key, at..at + found.map_or(0, |row| 1 + row.len()));
+        found.map(|row| decode_row(row, &self.delta_base_row))
     }
 
-    fn set(&mut self, row: Option<[u64; N]>) {
+    fn set_or_remove_row(&mut self, row: Option<[u64; N]>) {
         meter::charge(ROW_CPU_COST);
         self.is_changed = true;
         let at = self.row_range.start;
@@ -217,12 +229,12 @@ impl<const K: usize, const N: usize> RowBlock<K, N> {
             Some(row) if end == self.offset => {
                 self.bytes.clear();
                 push_base_row(&mut self.bytes, &row);
-                (self.base_row, self.offset) = (row, self.bytes.len());
+                (self.delta_base_row, self.offset) = (row, self.bytes.len());
                 push_row(&mut self.bytes, &row, &row);
                 self.row_range = self.offset..self.bytes.len();
             }
             Some(row) => {
-                push_row(&mut self.bytes, &row, &self.base_row);
+                push_row(&mut self.bytes, &row, &self.delta_base_row);
                 self.row_range = at..at + self.bytes.len() - end;
                 self.bytes[at..].rotate_right(self.row_range.len());
             }
@@ -230,7 +242,7 @@ impl<const K: usize, const N: usize> RowBlock<K, N> {
     }
 }
 
-fn rows_in<const N: usize>(mut block: &[u8]) -> impl Iterator<Item = [u64; N]> {
+fn decode_block_rows<const N: usize>(mut block: &[u8]) -> impl Iterator<Item = [u64; N]> {
     let base: [u64; N] = std::array::from_fn(|_| take_varint(&mut block));
     std::iter::from_fn(move || {
         meter::charge(ROW_CPU_COST);
@@ -239,7 +251,7 @@ fn rows_in<const N: usize>(mut block: &[u8]) -> impl Iterator<Item = [u64; N]> {
 }
 
 fn encode_block<const N: usize>(rows: &[[u64; N]]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(N * BLOCK_BYTES_PER_COLUMN);
+    let mut bytes = Vec::with_capacity(N * BLOCK_SPLIT_BYTES_PER_COLUMN);
     if let Some(base) = rows.first() {
         push_base_row(&mut bytes, base);
     }
@@ -276,7 +288,7 @@ fn take_row<'a>(rows: &mut &'a [u8]) -> Option<&'a [u8]> {
 #[inline]
 fn compare_key<const K: usize>(mut row: &[u8], base: &[u64], key: &[u64; K]) -> Ordering {
     for (&base, wanted) in base.iter().zip(key) {
-        let number = take_column(&mut row, base);
+        let number = take_delta_column(&mut row, base);
         if number != *wanted {
             return number.cmp(wanted);
         }
@@ -288,14 +300,14 @@ fn compare_key<const K: usize>(mut row: &[u8], base: &[u64], key: &[u64; K]) -> 
 fn decode_row<const N: usize>(mut row: &[u8], base: &[u64; N]) -> [u64; N] {
     let mut numbers = *base;
     for number in &mut numbers {
-        *number = take_column(&mut row, *number);
+        *number = take_delta_column(&mut row, *number);
     }
     numbers
 }
 
 #[inline(always)]
 #[expect(clippy::inline_always, reason = "a call would keep the row's position in memory")]
-fn take_column(row: &mut &[u8], base: u64) -> u64 {
+fn take_delta_column(row: &mut &[u8], base: u64) -> u64 {
     let zigzag = take_varint(row);
     base.wrapping_add(zigzag >> 1 ^ (zigzag & 1).wrapping_neg())
 }

@@ -12,45 +12,46 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
-use super::records::RecordSection;
-use super::rows::{DeliveryAge, MAX_KEY, OldestRowIndex, RowTable};
+use super::records::MetadataSection;
+use super::rows::{AgeSummary, DeliveryAge, MAX_KEY, RowTable};
 use crate::collection::value::Collection;
 
-/// An index for finding idle pending entries. For each block of another table, it has the block's key (left-padded with
-/// zeros) and its oldest delivery.
-pub(super) type SummaryTable = RowTable<3, 5>;
+/// An index for finding long-idle pending entries without a full scan. It has one row per block of the indexed table:
+/// the block's key (left-padded with zeros) and the oldest delivery in that block.
+pub(super) type AgeSummaryTable = RowTable<3, 5>;
 
 type RowIter<'a, const N: usize> = Box<dyn Iterator<Item = [u64; N]> + 'a>;
 
-impl SummaryTable {
-    /// Creates one level of the index of oldest deliveries. The last two columns hold a delivery's time and serial
-    /// number, and the next level indexes this table in turn.
-    pub(super) fn with_age_columns(section: RecordSection) -> Self {
-        let summarize = |section| OldestRowIndex { section, row_age: |row| [row[3], row[4]] };
+impl AgeSummaryTable {
+    /// Creates one level of the multi-level index that finds the longest-idle pending entries. Each row ends with the
+    /// time and serial number of a block's oldest delivery. The level above summarizes this one in the same way.
+    pub(super) fn in_section(section: MetadataSection) -> Self {
+        let summarize =
+            |section| AgeSummary { section, delivery_age_of_row: |row| [row[3], row[4]] };
         Self { section, age_summary: section.summary_section().map(summarize) }
     }
 }
 
 impl<const K: usize, const N: usize> RowTable<K, N> {
     /// Returns the rows of pending stream entries, from `key` on, that were last delivered at or before `time_ms`.
-    pub(super) fn rows_idle_since<'a>(
+    pub(super) fn pending_rows_idle_since<'a>(
         self,
         stream: &'a Collection<'a>,
         key: [u64; K],
         time_ms: u64,
     ) -> RowIter<'a, N> {
-        let closed = self
-            .summary_table(stream)
-            .map(|it| it.rows_idle_since(stream, to_summary_key(key), time_ms));
+        let index = self.age_summary_table(stream);
+        let closed = index.map(|it| it.pending_rows_idle_since(stream, zero_pad_key(key), time_ms));
         let (bounds, mut last) = (closed.into_iter().flatten().map(block_upper_bound), None);
-        // Skip repeated blocks, which the index may list at every level if it was restored from malformed data.
+        // Visit each block only once. An index restored from malformed data may list duplicates, at each of its levels.
         let bounds = bounds.chain([[MAX_KEY; K]]).filter(move |&bound| {
             let is_next = last < Some(bound);
             last = last.max(Some(bound));
             is_next
         });
-        let rows = bounds.flat_map(move |bound| self.block_rows(stream, bound));
-        Box::new(rows.filter(move |row| row[..K] >= key[..] && self.row_age(row)[0] <= time_ms))
+        let rows = bounds.flat_map(move |bound| self.rows_in_block(stream, bound));
+        let rows = rows.filter(move |row| row[..K] >= key[..]);
+        Box::new(rows.filter(move |row| self.delivery_age_of_row(row)[0] <= time_ms))
     }
 
     /// Returns the rows from `key` on, ordered by delivery time, oldest first.
@@ -59,16 +60,16 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         stream: &'a Collection<'a>,
         key: [u64; K],
     ) -> RowIter<'a, N> {
-        let closed =
-            self.summary_table(stream).map(|it| it.rows_by_age(stream, to_summary_key(key)));
+        let index = self.age_summary_table(stream);
+        let closed = index.map(|it| it.rows_by_age(stream, zero_pad_key(key)));
         let mut closed = closed.into_iter().flatten().peekable();
         let (mut heap, mut seen) = (BinaryHeap::new(), BTreeSet::new());
         let mut next = Some([MAX_KEY; K]);
         Box::new(std::iter::from_fn(move || {
             loop {
                 if let Some(bound) = next.take().filter(|&bound| seen.insert(bound)) {
-                    let rows = self.block_rows(stream, bound).filter(|row| row[..K] >= key[..]);
-                    heap.extend(rows.map(|row| Reverse((self.row_age(&row), row))));
+                    let rows = self.rows_in_block(stream, bound).filter(|row| row[..K] >= key[..]);
+                    heap.extend(rows.map(|row| Reverse((self.delivery_age_of_row(&row), row))));
                 }
                 let oldest = heap.peek().map(|Reverse((age, _))| *age);
                 match closed.next_if(|row| oldest.is_none_or(|age| [row[3], row[4]] < age)) {
@@ -79,36 +80,38 @@ impl<const K: usize, const N: usize> RowTable<K, N> {
         }))
     }
 
-    /// Recomputes a block's oldest delivery from its `rows`, and stores it in the index that finds idle entries.
+    /// Updates the index of idle pending entries with the oldest delivery time among one block's `rows`.
     pub(super) fn update_summary(
         self,
         stream: &mut Collection<'_>,
         bound: [u64; K],
         rows: impl Iterator<Item = [u64; N]>,
     ) {
-        let Some(ages) = self.age_summary.filter(|_| bound != [MAX_KEY; K]) else { return };
-        let (key @ [first, second, third], mut cursor) =
-            (to_summary_key(bound), SummaryTable::with_age_columns(ages.section).cursor());
-        let oldest = rows.map(|row| <(u64, u64)>::from((ages.row_age)(&row))).min();
+        let Some(ages) = self.age_summary.filter(|_| bound != [MAX_KEY; K]) else {
+            return;
+        };
+        let key @ [first, second, third] = zero_pad_key(bound);
+        let mut cursor = AgeSummaryTable::in_section(ages.section).cursor();
+        let oldest = rows.map(|row| <(u64, u64)>::from((ages.delivery_age_of_row)(&row))).min();
         let row = oldest.map(|(time_ms, serial)| [first, second, third, time_ms, serial]);
         if cursor.seek(stream, key) != row {
-            cursor.set(stream, row);
+            cursor.set_or_remove_row(stream, row);
         }
-        cursor.close(stream);
+        cursor.write_back_block(stream);
     }
 
-    pub(super) fn row_age(&self, row: &[u64; N]) -> DeliveryAge {
-        self.age_summary.map_or([0; 2], |it| (it.row_age)(row))
+    pub(super) fn delivery_age_of_row(&self, row: &[u64; N]) -> DeliveryAge {
+        self.age_summary.map_or([0; 2], |it| (it.delivery_age_of_row)(row))
     }
 
-    /// Returns this table's summary, or `None` if the summary is absent or empty.
-    fn summary_table(self, stream: &Collection<'_>) -> Option<SummaryTable> {
+    /// Returns the index that holds the oldest delivery of each of this table's blocks; `None` if absent or empty.
+    fn age_summary_table(self, stream: &Collection<'_>) -> Option<AgeSummaryTable> {
         let section = self.age_summary?.section;
-        section.records_from(stream, &[]).next().map(|_| SummaryTable::with_age_columns(section))
+        section.records_from(stream, &[]).next().map(|_| AgeSummaryTable::in_section(section))
     }
 }
 
-fn to_summary_key<const K: usize>(key: [u64; K]) -> [u64; 3] {
+fn zero_pad_key<const K: usize>(key: [u64; K]) -> [u64; 3] {
     std::array::from_fn(|at| (at + K).checked_sub(3).map_or(0, |at| key[at]))
 }
 

@@ -6,10 +6,13 @@ use fastrand::Rng;
 use sunstar_base::{ClusterVersion, Rules};
 use sunstar_rdb::StreamId;
 
-use super::keys::{PACKABLE_ID_MS_END, PackedKey};
-use super::records::{FIELD_NAME_PAGES, RecordSection, TRIM_CANDIDATES, Tag};
+use super::PendingUpdate::{Keep, Remove, SetDelivery};
+use super::keys::{FIRST_UNPACKABLE_ID_MS, PackedEntryId};
+use super::records::{
+    FIELD_NAME_PAGES_SECTION, MetadataSection, RecordType, TRIM_CANDIDATES_SECTION,
+};
 use super::{ConsumerId, Delivery, PendingUpdate, StreamGroup, StreamHeader};
-use crate::collection::{Collection, DiffCursor, Kind, SavedItemKeys, UndoLog, ValueFormat};
+use crate::collection::{Collection, Kind, SavedItemKeys, UndoLog, ValueDiffCursor, ValueFormat};
 use crate::tree::Item;
 
 const V5_RULES: Rules = ClusterVersion::FIFTH.rules();
@@ -17,7 +20,7 @@ const V6_RULES: Rules = ClusterVersion::SIXTH.rules();
 
 fn stream_with_group(rules: Rules) -> (Collection<'static>, StreamGroup) {
     let mut stream = Collection::new(Kind::Stream);
-    stream.set_header(StreamHeader::default());
+    stream.set_stream_header(StreamHeader::default());
     let group = stream.add_group(b"g", (StreamId(1), None), rules);
     (stream, group)
 }
@@ -37,11 +40,11 @@ fn random_update(random: &mut Rng, removals: u8) -> PendingUpdate {
     let owner = ConsumerId(random.u64(..40).div_ceil(13));
     let time_ms = if owner == ConsumerId::UNOWNED { 0 } else { random.u64(..200) << 30 };
     match random.u8(..10) {
-        0 => PendingUpdate::Keep,
-        draw if draw <= removals => PendingUpdate::Remove,
+        0 => Keep,
+        draw if draw <= removals => Remove,
         _ => {
             let count = random.u64(..) >> random.u32(..64);
-            PendingUpdate::Set(Delivery { owner, time_ms, count })
+            SetDelivery(Delivery { owner, time_ms, count })
         }
     }
 }
@@ -94,14 +97,14 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
         let neighbour = stream.add_group(b"h", (StreamId::ZERO, None), rules);
         let (mut model, mut serial) = (PendingModel::new(), 0);
         for round in 0..200 {
-            group.update(&mut stream, &random_ids(random), &mut |_, id, old| {
+            group.update_pending(&mut stream, &random_ids(random), &mut |_, id, old| {
                 assert_eq!(old, model.get(&id).map(|it| it.0));
                 let update = random_update(random, if round < 80 { 2 } else { 9 });
                 serial += 1;
                 match update {
-                    PendingUpdate::Keep => {}
-                    PendingUpdate::Set(delivery) => _ = model.insert(id, (delivery, serial)),
-                    PendingUpdate::Remove => _ = model.remove(&id),
+                    Keep => {}
+                    SetDelivery(delivery) => _ = model.insert(id, (delivery, serial)),
+                    Remove => _ = model.remove(&id),
                 }
                 update
             });
@@ -111,15 +114,15 @@ fn all_orders_of_pending_entries_agree_with_a_map() {
             }
             match round {
                 30 => group.sort_by_time(&mut stream),
-                90 if seed == 0 => group.make_searchable_if_small(&mut stream),
+                90 if seed == 0 => group.add_time_index_if_small(&mut stream),
                 _ => {}
             }
             compare_pending(&stream, group, &model, random);
         }
-        assert_eq!(group.is_time_searchable(), seed != 2);
+        assert_eq!(group.has_time_index(), seed != 2);
         stream.remove_group(b"g", &group);
         stream.remove_group(b"h", &neighbour);
-        let remaining = stream.len() - FIELD_NAME_PAGES.rank_range(&stream).len();
+        let remaining = stream.len() - FIELD_NAME_PAGES_SECTION.rank_range(&stream).len();
         assert_eq!(remaining, 2, "the header and the entry stay");
     }
 }
@@ -133,7 +136,7 @@ fn a_pending_entry_of_a_queue_takes_under_25_bytes_and_leaves_nothing() {
         for (batch, number) in ids.chunks(5).zip(0..) {
             let delivery =
                 Delivery { owner: ConsumerId(number % 10), time_ms: (1 << 40) + number, count: 1 };
-            group.update(&mut stream, batch, &mut |_, _, _| PendingUpdate::Set(delivery));
+            group.update_pending(&mut stream, batch, &mut |_, _, _| SetDelivery(delivery));
         }
         assert!(stream.memory_cost().actual < 25 * 10_000, "{:?}", stream.memory_cost());
         assert_eq!(group.acknowledge(&mut stream, &ids), 10_000);
@@ -166,10 +169,11 @@ fn compare_entries(stream: &Collection<'_>, model: &Entries, probe: StreamId) {
 /// The cluster version alternates, as it can when transactions move a stream between groups.
 #[test]
 fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
-    for (seed, first_ms) in (0..6).zip([0, 1 << 60, PACKABLE_ID_MS_END - 9].into_iter().cycle()) {
+    for (seed, first_ms) in (0..6).zip([0, 1 << 60, FIRST_UNPACKABLE_ID_MS - 9].into_iter().cycle())
+    {
         println!("seed {seed}");
         let (mut stream, random) = (Collection::new(Kind::Stream), &mut Rng::with_seed(seed));
-        stream.set_header(StreamHeader::default());
+        stream.set_stream_header(StreamHeader::default());
         let (mut model, mut ids) = (Entries::new(), vec![StreamId::new(first_ms, 0)]);
         for round in 0..600 {
             let last = ids[ids.len() - 1];
@@ -193,7 +197,7 @@ fn plain_and_packed_entries_agree_with_a_map_and_leave_no_names_behind() {
                 compare_entries(&stream, &model, ids[random.usize(..ids.len())]);
             }
         }
-        assert!(stream.newest_name_page() > 1);
+        assert!(stream.newest_field_name_page() > 1);
         let mut left: Vec<_> = model.into_keys().collect();
         random.shuffle(&mut left);
         assert!(left.into_iter().all(|id| stream.remove_entry(id)));
@@ -226,9 +230,10 @@ fn a_part_with_a_malformed_packed_key_is_rejected() {
     let mut stream = Collection::new(Kind::Stream);
     stream.add_entry(StreamId::new(7, 9), &[b"f", b"v"], V6_RULES);
     let (format, part, _) =
-        stream.convert_to_large().encode_part(None, DiffCursor::default(), 1_000);
+        stream.convert_to_large().encode_next_part(None, ValueDiffCursor::default(), 1_000);
     assert_eq!(part[..15], *b"\x07\x07\0\0\0\0\0\0\0\x02\xF1\x09\x02\x01v");
-    assert!(format.needs_version_6(&part[..15]) && format.needs_version_6(&part[15..]));
+    assert!(format.needs_cluster_version_6(&part[..15]));
+    assert!(format.needs_cluster_version_6(&part[15..]));
     assert_eq!(ValueFormat::validate(format.flags(), &part), Some(format));
     // Corrupt in turn the change tag, the milliseconds, the sequence number's length and its leading byte.
     for (at, byte) in [(0, 1), (8, 0xF0), (10, 0xF2), (10, 1), (11, 0)] {
@@ -244,20 +249,28 @@ fn malformed_records_and_entries_cause_no_panic() {
         println!("seed {seed}");
         let ((mut stream, mut group), random) =
             (stream_with_group(rules), &mut Rng::with_seed(seed));
-        let topics =
-            [Tag::NameDirectory, Tag::PendingCounts, Tag::PendingById, Tag::PendingByConsumer];
-        let extra_tags = [Tag::DeferredAcks, Tag::ByConsumerWithTime, Tag::OldestPendingIndex];
-        let sections = topics.into_iter().chain(extra_tags).map(|it| RecordSection::new(1, it));
-        for section in sections.chain([FIELD_NAME_PAGES, TRIM_CANDIDATES]).flat_map(|it| [it; 2]) {
+        let topics = [
+            RecordType::ConsumerNameIndex,
+            RecordType::PendingCounts,
+            RecordType::PendingById,
+            RecordType::PendingByConsumer,
+            RecordType::DeferredAcks,
+            RecordType::PendingByConsumerWithTime,
+            RecordType::AgeSummary,
+        ];
+        let sections = topics.into_iter().map(|it| MetadataSection::new(1, it));
+        let sections = sections.chain([FIELD_NAME_PAGES_SECTION, TRIM_CANDIDATES_SECTION]);
+        for section in sections.flat_map(|it| [it; 2]) {
             section.put(&mut stream, &random_bytes(random, 40), &random_bytes(random, 400));
         }
-        for short in random_ids(random).into_iter().filter_map(PackedKey::from_id) {
+        for short in random_ids(random).into_iter().filter_map(PackedEntryId::from_id) {
             let ((order, name), value) = (short.key(), random_bytes(random, 40));
             stream.convert_to_large().put(Item { order, name, value: &value });
         }
         stream.mark_untrimmable(&[], StreamId::MAX);
         group.sort_by_time(&mut stream);
-        group.update(&mut stream, &random_ids(random), &mut |_, _, _| random_update(random, 3));
+        let ids = random_ids(random);
+        group.update_pending(&mut stream, &ids, &mut |_, _, _| random_update(random, 3));
         for id in random_ids(random) {
             group.acknowledge(&mut stream, &[id]);
             stream.remove_entry(id);
@@ -281,11 +294,11 @@ fn a_short_trim_is_charged_and_undone_like_single_removals() {
     for count in [15, 16, 100, 255, 256] {
         let [together, singly] = [count, 1].map(|step| {
             let (large, start, end) =
-                (stream.convert_to_large(), sunstar_meter::total_work_used(), 1 + step);
+                (stream.convert_to_large(), sunstar_meter::thread_total_work(), 1 + step);
             large.begin_undo_log(UndoLog::new(0, SavedItemKeys::default(), V6_RULES, None));
             (0..count / step).for_each(|_| large.remove_range(1..end));
             let log = large.take_undo_log().unwrap();
-            let work = sunstar_meter::total_work_used() - start;
+            let work = sunstar_meter::thread_total_work() - start;
             let effect = (work, log.bytes(), large.hash(), large.size());
             assert_eq!(large.recomputed_hash(), large.hash());
             large.undo(*log);

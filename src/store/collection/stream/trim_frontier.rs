@@ -9,25 +9,26 @@
 
 use sunstar_rdb::StreamId;
 
-use super::records::{GROUP_DIRECTORY, TRIM_CANDIDATES, TRIM_FRONTIER};
+use super::records::{GROUP_DIRECTORY, TRIM_CANDIDATES_SECTION, TRIM_FRONTIER_SECTION};
 use super::rows::RowTable;
 use crate::collection::value::Collection;
 
-const TRIM_CANDIDATE_TABLE: RowTable<2, 2> = RowTable::without_summary(TRIM_CANDIDATES);
+const TRIM_CANDIDATE_TABLE: RowTable<2, 2> = RowTable::without_age_summary(TRIM_CANDIDATES_SECTION);
 
-/// The list of IDs that `XTRIM ACKED` must recheck may take this many blocks, plus one per two other metadata records.
-/// With more IDs than that, a full scan of the stream costs little extra.
+/// The base size limit, in blocks, of the list of IDs that `XTRIM ACKED` must recheck. Half the number of the stream's
+/// other metadata records is added. A longer list would save little over scanning the whole stream.
 const CANDIDATE_BLOCKS_BASE_MAX: usize = 4;
 
 impl Collection<'_> {
-    /// Returns the ID below which `XTRIM ACKED` can remove only the [candidates](Self::trim_candidates), once all
-    /// groups have [flushed](super::StreamGroup::flush_acks) their acknowledgements.
+    /// Returns the ID from which `XTRIM ACKED` must scan. Consumer groups still need all entries below it, except the
+    /// [candidates](Self::trim_candidates), provided that they have [flushed](super::StreamGroup::flush_acks) their
+    /// acknowledgements.
     pub fn trim_frontier(&self) -> StreamId {
-        TRIM_FRONTIER.get_unmetered(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
+        TRIM_FRONTIER_SECTION.get_unmetered(self, &[]).map_or(StreamId::ZERO, StreamId::from_bytes)
     }
 
-    /// Returns, in order, the IDs that `XTRIM ACKED` must recheck: those in the range it skips (below `trim_frontier`)
-    /// that have stopped being pending in some group.
+    /// `XTRIM ACKED` skips the entries below `trim_frontier`. Returns, in order, those that it must check again because
+    /// they have stopped being pending in some consumer group.
     pub fn trim_candidates(&self) -> impl Iterator<Item = StreamId> {
         let frontier = self.trim_frontier();
         let rows = TRIM_CANDIDATE_TABLE.rows_from(self, [0; 2]);
@@ -35,24 +36,25 @@ impl Collection<'_> {
         ids.take_while(move |&id| id < frontier)
     }
 
-    /// Lets later `XTRIM ACKED` calls skip `ids` and all entries below `end`: each is removed or needed by a group.
+    /// Lets later `XTRIM ACKED` calls skip `ids` and all entries below `end`, because each of them is either deleted
+    /// already or still needed by a consumer group.
     pub fn mark_untrimmable(&mut self, ids: &[StreamId], end: StreamId) {
         self.set_trim_candidates(ids, false);
         if end > self.trim_frontier() {
-            TRIM_FRONTIER.put(self, &[], &end.to_bytes());
+            TRIM_FRONTIER_SECTION.put(self, &[], &end.to_bytes());
         }
     }
 
-    /// Makes `XTRIM ACKED` rescan from `id`, because later entries may become trimmable without having been pending.
+    /// Makes the next `XTRIM ACKED` recheck the entries from `id` on, as they may become trimmable without any `XACK`.
     pub fn lower_trim_frontier(&mut self, id: StreamId) {
         if id >= self.trim_frontier() {
             return;
         }
         if id > StreamId::ZERO {
-            return TRIM_FRONTIER.put(self, &[], &id.to_bytes());
+            return TRIM_FRONTIER_SECTION.put(self, &[], &id.to_bytes());
         }
-        TRIM_FRONTIER.remove(self, &[]);
-        self.remove_range(TRIM_CANDIDATES.rank_range(self));
+        TRIM_FRONTIER_SECTION.remove(self, &[]);
+        self.remove_range(TRIM_CANDIDATES_SECTION.rank_range(self));
     }
 
     /// Records that a consumer group skipped the entries after `last` without making them pending.
@@ -69,9 +71,9 @@ impl Collection<'_> {
         }
         ids.sort_unstable();
         self.set_trim_candidates(&ids, true);
-        let blocks = TRIM_CANDIDATES.rank_range(self).len();
-        let other_records = self.len() - GROUP_DIRECTORY.rank(self, &[]) - blocks;
-        // Drop an oversized list of IDs to recheck, so that streams that never use `XTRIM ACKED` stop maintaining it.
+        let blocks = TRIM_CANDIDATES_SECTION.rank_range(self).len();
+        let other_records = self.len() - GROUP_DIRECTORY.record_rank(self, &[]) - blocks;
+        // These IDs only speed up `XTRIM ACKED`, which the stream may never use. If they pile up, stop tracking them.
         if blocks > CANDIDATE_BLOCKS_BASE_MAX + other_records / 2 {
             self.lower_trim_frontier(StreamId::ZERO);
         }
@@ -81,8 +83,8 @@ impl Collection<'_> {
         let mut cursor = TRIM_CANDIDATE_TABLE.cursor();
         for id in ids {
             cursor.seek(self, id.parts());
-            cursor.set(self, is_candidate.then_some(id.parts()));
+            cursor.set_or_remove_row(self, is_candidate.then_some(id.parts()));
         }
-        cursor.close(self);
+        cursor.write_back_block(self);
     }
 }

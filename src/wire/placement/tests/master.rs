@@ -36,7 +36,7 @@ fn sample_commands() -> Vec<Command> {
 }
 
 /// Returns a shard master that has applied all of `sample_commands()`.
-fn sample_master() -> Master {
+fn sample_shard_master() -> Master {
     let nodes = (1..=3).map(sample_node).collect();
     let mut master = Master::new(ShardMap::initial(nodes, 3).expect("valid"));
     for (at, command) in (1..).zip(sample_commands()) {
@@ -75,7 +75,7 @@ fn sample_answers() -> Vec<Answer> {
 /// State hashes cover the shard master's encoding, so old and new nodes must produce identical bytes.
 #[test]
 fn the_bytes_never_change() {
-    let master = sample_master();
+    let master = sample_shard_master();
     let is_released = |answer: &&Answer| {
         !matches!(answer, Err(Refusal::Recovering | Refusal::InvalidReplicaCount { .. }))
     };
@@ -91,7 +91,7 @@ fn the_bytes_never_change() {
 
 #[test]
 fn a_master_is_read_as_it_was_written() {
-    let master = sample_master();
+    let master = sample_shard_master();
     let bytes = encode_master(&master);
     let read = decode_master(&bytes).expect("of our own encoding");
     assert_eq!(read, master);
@@ -115,18 +115,18 @@ fn commands_and_answers_are_read_as_they_were_written() {
 
 #[test]
 fn invalid_maps_are_rejected_with_their_cause() {
-    let mut wrong = sample_master().latest().to_parts();
+    let mut wrong = sample_shard_master().latest().to_parts();
     wrong.slot_ranges[0].2 = META;
     let refused = decode_map(&encode_map_parts(&wrong));
-    assert_eq!(refused, Err(MapBytesError::Placement(PlacementError::BadOwner(0))));
-    let refused = decode_map(&encode_map(&sample_master().latest().clone())[8..]);
+    assert_eq!(refused, Err(MapBytesError::InvalidContent(PlacementError::BadOwner(0))));
+    let refused = decode_map(&encode_map(&sample_shard_master().latest().clone())[8..]);
     assert!(matches!(refused, Err(MapBytesError::Wire(_))), "{refused:?}");
 }
 
 /// If a corrupted state still decodes, querying it for any epoch must work.
 #[test]
 fn any_decoded_state_is_usable() {
-    let bytes = encode_master(&sample_master());
+    let bytes = encode_master(&sample_shard_master());
     let mut random = fastrand::Rng::with_seed(4);
     let mut accepted = 0;
     for _ in 0..sunstar_testbed::extent(500, 3_000) {
@@ -137,7 +137,7 @@ fn any_decoded_state_is_usable() {
         }
         let Ok(master) = decode_master(&corrupt) else { continue };
         accepted += 1;
-        let oldest = master.history().next().map_or(1, |change| change.epoch - 1);
+        let oldest = master.map_history().next().map_or(1, |change| change.epoch - 1);
         for epoch in oldest..=master.latest().epoch {
             assert_eq!(master.map_at(epoch).map(|map| map.epoch), Some(epoch));
         }
@@ -159,16 +159,17 @@ fn the_largest_state_fits_where_it_is_kept() {
     };
     let changes = EPOCHS_MAX - 1;
     let groups = u32::try_from(HISTORY_ITEMS_MAX / changes).expect("few") - 1;
+    let old_groups: Vec<_> = (1..=groups).map(old_group).collect();
     let change = |epoch| Change {
         layout: Layout::Widened,
         author: Some("a".repeat(AUTHOR_MAX)),
         epoch,
         at: WallTime(1),
-        reason: Reason::AddNode(NodeId(1)),
-        node_diff: ListDiff { new: Vec::new(), old_items: vec![old_node(NodeId(1))] },
-        group_diff: ListDiff { new: Vec::new(), old_items: (1..=groups).map(old_group).collect() },
+        reason: ChangeReason::AddNode(NodeId(1)),
+        node_diff: SortedListDiff { new: Vec::new(), old_items: vec![old_node(NodeId(1))] },
+        group_diff: SortedListDiff { new: Vec::new(), old_items: old_groups.clone() },
         old_meta_group: Some(old_group(0)),
-        ..empty_change()
+        ..empty_map_change()
     };
     let max = u32::try_from(GROUPS_MAX).expect("few");
     let ranges = Slot::all()
@@ -194,7 +195,7 @@ fn the_largest_state_fits_where_it_is_kept() {
     let zones = (1..=256).map(|id| (NodeId(id), "z".repeat(63))).collect();
     let policy = Policy { zones, ..Policy::default() };
     let backups = vec![BackupEntry { location: "l".repeat(1_024), ..sample_backup() }; 1_000];
-    let catalogue = Catalogue { schedule: None, began_ms: None, backups };
+    let catalogue = BackupCatalogue { schedule: None, began_ms: None, backups };
     let next = GroupId(max + 1);
     let bytes = encode_master_parts(&map, history.iter(), next, &users, None, &policy, &catalogue);
     assert!(bytes.len() < ANNEX_MAX, "{} bytes, and {ANNEX_MAX} fit", bytes.len());
@@ -215,11 +216,11 @@ fn layouts_are_read_back_in_commands_maps_and_the_history() {
 
 #[test]
 fn an_amendment_is_read_back_with_its_command() {
-    let placed =
-        AmendedGroup { group: GroupId(4), members: vec![NodeId(1), NodeId(5)], leader: NodeId(5) };
+    let members = vec![NodeId(1), NodeId(5)];
+    let placed = AmendedGroup { group: GroupId(4), members, leader: NodeId(5) };
     let amendment = MapAmendment {
-        groups: vec![placed],
-        slots: vec![(0, 99, GroupId(4)), (16_383, 16_383, GroupId(1))],
+        changed_groups: vec![placed],
+        moved_slots: vec![(0, 99, GroupId(4)), (16_383, 16_383, GroupId(1))],
         layout: Layout::Balanced,
         incarnations: vec![(NodeId(5), Incarnation(7))],
     };

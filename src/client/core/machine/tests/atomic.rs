@@ -6,7 +6,7 @@ const KEYS: [&[u8]; 3] = [b"{tag}a", b"{tag}b", b"{tag}sum"];
 
 /// Submits a batch that, if the counter equals `expected`, appends `record` to two keys and increments the counter.
 /// Uses four tickets.
-fn submit_record(world: &mut World, ticket: u64, record: &[u8], expected: Option<&[u8]>) {
+fn submit_cas_append(world: &mut World, ticket: u64, record: &[u8], expected: Option<&[u8]>) {
     let commands = [
         Command::Compare { key: KEYS[2], expected },
         Command::Append { key: KEYS[0], value: record },
@@ -24,9 +24,9 @@ fn stored_value<'a>(world: &'a World, key: &[u8]) -> &'a str {
 fn a_batch_has_a_frame_of_its_own_and_answers_in_order() {
     let mut world = World::new(1, 1, Options::default());
     world.submit(0, Command::Put { key: b"{tag}k", value: b"v" });
-    submit_record(&mut world, 1, b"x", None);
+    submit_cas_append(&mut world, 1, b"x", None);
     world.submit(5, Command::Put { key: b"{tag}k", value: b"w" });
-    submit_record(&mut world, 6, b"y", Some(b"1"));
+    submit_cas_append(&mut world, 6, b"y", Some(b"1"));
     world.run_until(10);
     assert_eq!(world.cluster.write_frames, 4);
     let numbers = [(1, 0), (2, 1), (3, 1), (4, 1), (6, 0), (7, 2), (8, 2), (9, 2)];
@@ -38,10 +38,10 @@ fn a_batch_has_a_frame_of_its_own_and_answers_in_order() {
 #[test]
 fn a_batch_that_fails_changes_nothing() {
     let mut world = World::new(1, 1, Options::default());
-    submit_record(&mut world, 0, b"x", None);
+    submit_cas_append(&mut world, 0, b"x", None);
     world.run_until(4);
-    submit_record(&mut world, 10, b"y", Some(b"2"));
-    submit_record(&mut world, 20, b"y", None);
+    submit_cas_append(&mut world, 10, b"y", Some(b"2"));
+    submit_cas_append(&mut world, 20, b"y", None);
     let [a, .., sum] = KEYS;
     let commands = [
         Command::Put { key: a, value: b"no number" },
@@ -50,13 +50,13 @@ fn a_batch_that_fails_changes_nothing() {
     ];
     world.core.submit_multi(world.now, 30, &commands).expect("within the limits");
     world.run_until(4 + 4 + 4 + 3);
-    let aborted = OwnedOutcome::Rejected(Rejection::Aborted);
+    let aborted = Rejected(Rejection::Aborted);
     for first in [10, 20] {
         assert_eq!(world.applied_result(first), (Effect::CompareFailed, 0, &b""[..]));
         assert!((first + 1..first + 4).all(|ticket| world.outcomes[&ticket] == aborted));
     }
     assert_eq!([&world.outcomes[&30], &world.outcomes[&31]], [&aborted, &aborted]);
-    assert_eq!(world.outcomes[&32], OwnedOutcome::Rejected(Rejection::NotANumber));
+    assert_eq!(world.outcomes[&32], Rejected(Rejection::NotANumber));
     assert_eq!(KEYS.map(|key| stored_value(&world, key)), ["x", "x", "1"]);
 }
 
@@ -100,15 +100,14 @@ fn batches_are_atomic_and_applied_once_under_random_faults() {
                     }
                     applied += 1;
                 }
-                OwnedOutcome::Unknown(_) => {
+                Unknown(_) => {
                     assert!(found <= 1, "seed {seed}: {first} happened {found} times");
-                    assert!(outcomes.iter().all(|saved| matches!(saved, OwnedOutcome::Unknown(_))));
+                    assert!(outcomes.iter().all(|saved| matches!(saved, Unknown(_))));
                 }
                 _ => {
                     assert_eq!(found, 0, "seed {seed}: {first} failed");
-                    let rejected =
-                        |saved: &&&OwnedOutcome| matches!(saved, OwnedOutcome::Rejected(_));
-                    assert_eq!(outcomes[1..].iter().filter(rejected).count(), 3, "{outcomes:?}");
+                    let rejected = outcomes[1..].iter().filter(|it| matches!(it, Rejected(_)));
+                    assert_eq!(rejected.count(), 3, "{outcomes:?}");
                     failed += 1;
                 }
             }
@@ -126,7 +125,7 @@ fn run_chaos_batches(seed: u64) -> World {
         let stored = stored_value(&world, KEYS[2]).to_owned();
         let expected = (!stored.is_empty()).then_some(stored.as_bytes());
         let record = format!("<{first}>");
-        submit_record(&mut world, first, record.as_bytes(), expected);
+        submit_cas_append(&mut world, first, record.as_bytes(), expected);
         world.run_until((first + 4).saturating_sub(12));
     }
     world.run_until(400);

@@ -12,7 +12,7 @@ fn multi_leader_world(seed: u64) -> World {
     world
 }
 
-/// Makes all nodes leaders at the same distance, and lets the client find them.
+/// Makes every node a leader of the multi-leader group, all with equal latency, and lets the client discover them.
 fn with_equidistant_leaders(mut world: World) -> World {
     world.cluster.all_lead = true;
     let delays = (1..=3).map(|node| (format!("node-{node}"), Micros::from_millis(10)));

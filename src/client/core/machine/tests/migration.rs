@@ -105,8 +105,7 @@ fn a_stuck_migration_rejects_commands_by_their_deadline() {
         assert!(world.outcomes.len() as u64 > late, "{} after {age}", world.outcomes.len());
     }
     world.run_until(400);
-    let moving =
-        |ticket: &u64| world.outcomes[ticket] == OwnedOutcome::Rejected(Rejection::SlotMoving);
+    let moving = |ticket: &u64| world.outcomes[ticket] == Rejected(Rejection::SlotMoving);
     let certain = (1..400).filter(moving).count();
     assert_eq!(certain, 399, "all are told that it did not happen");
     assert_eq!(world.cluster.store[&b"k"[..]], b"x");
@@ -118,7 +117,7 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
     for seed in 0..20 {
         let options = Options { frame_commands_max: 4, ..Options::default() };
         let mut world = World::new(3, seed, options);
-        world.network_faults.reply_lost_after = 20;
+        world.network_faults.replies_until_loss = 20;
         world.cluster.faults =
             Faults { slots_move: 10, owner_unsaid: 10, leader_changes: 2, ..Faults::default() };
         let mut counts = [0; 8];
@@ -134,9 +133,7 @@ fn increments_happen_once_while_slots_move_and_replies_are_lost() {
             let stored = &world.cluster.store[&key(number)];
             assert_eq!(stored, count.to_string().as_bytes(), "seed {seed}, key {number}");
         }
-        let applied = |outcome: &OwnedOutcome| {
-            matches!(outcome, OwnedOutcome::Applied { effect: Effect::Done, .. })
-        };
+        let applied = |it: &_| matches!(it, &OwnedOutcome::Applied { effect: Effect::Done, .. });
         assert!(world.outcomes.values().all(applied), "seed {seed}");
         assert!(world.cluster.repetitions > 0, "seed {seed}: no retry was one");
         assert!(world.core.counters().rerouted > 100, "seed {seed}: few slots moved");
@@ -150,34 +147,33 @@ fn a_group_that_is_gone_leaves_no_channel() {
     world.cluster.merge_into(GroupId(2));
     append_all(&mut world, 1);
     assert_eq!(world.core.channel_by_group.keys().collect::<Vec<_>>(), [&GroupId(2)]);
-    assert_eq!(world.core.vacant_channels.len(), 2);
+    assert_eq!(world.core.free_channel_indexes.len(), 2);
     world.wait(IDLE_TIMEOUT);
     assert_eq!(world.core.shared.links.len(), 1, "connections that nobody uses are closed");
 }
 
-/// Only the removed group could report whether the write executed.
+/// The write's outcome is unknown, because only its group knew whether it ran, and that group no longer exists.
 #[test]
 fn an_unanswered_write_to_a_removed_group_is_unknown() {
     let mut world = connected_world(3, Options::default());
-    world.network_faults.reply_lost_after = 1;
+    world.network_faults.replies_until_loss = 1;
     world.submit_appends(50, 0..50, b"y");
     world.run_while(|world| world.replies_since_loss == 1 || world.cluster.write_frames < 6);
     world.network_faults = NetFaults::default();
     world.cluster.merge_into(GroupId(2));
     world.run_until(100);
-    assert_eq!(world.core.vacant_channels.len(), 2, "in the end their channels are gone");
+    assert_eq!(world.core.free_channel_indexes.len(), 2, "in the end their channels are gone");
     for number in 0..50 {
         let done = world.cluster.store[&key(number)].contains(&b'y');
         match &world.outcomes[&(50 + number)] {
             OwnedOutcome::Applied { .. } => assert!(done),
-            OwnedOutcome::Unknown(_) => {}
-            OwnedOutcome::Rejected(reason) => panic!("{number}: {reason}"),
+            Unknown(_) => {}
+            Rejected(reason) => panic!("{number}: {reason}"),
         }
         let stored = str::from_utf8(&world.cluster.store[&key(number)]).expect("ascii");
         assert!(stored.matches('y').count() <= 1, "{number}: {stored}");
     }
-    let unknown = |outcome: &&OwnedOutcome| matches!(outcome, OwnedOutcome::Unknown(_));
-    assert!(world.outcomes.values().filter(unknown).count() > 0, "nothing was in doubt");
+    assert!(world.outcomes.values().any(|it| matches!(it, Unknown(_))), "nothing was in doubt");
 }
 
 #[test]
@@ -192,7 +188,7 @@ fn slots_that_left_a_dead_group_are_found() {
         world.submit(ticket, Command::Get { key });
         world.wait(Micros::from_secs(1));
     }
-    assert_eq!(world.outcomes[&50], OwnedOutcome::Rejected(Rejection::TimedOut));
+    assert_eq!(world.outcomes[&50], Rejected(Rejection::TimedOut));
     assert_eq!(world.applied_result(51).2, b"x");
 }
 

@@ -56,7 +56,7 @@ fn a_write_whose_reply_is_left_out_is_not_sent_again() {
         world.submit(ticket, Command::Increment { key: b"visits", delta: 1 });
     }
     world.run_until(40);
-    let is_unknown = |outcome: &OwnedOutcome| *outcome == OwnedOutcome::Unknown(Doubt::Forgotten);
+    let is_unknown = |outcome: &OwnedOutcome| *outcome == Unknown(Doubt::Forgotten);
     assert!(world.outcomes.values().any(is_unknown));
     for (ticket, outcome) in world.outcomes.iter().filter(|(_, outcome)| !is_unknown(outcome)) {
         let OwnedOutcome::Applied { number, .. } = outcome else { panic!("{outcome:?}") };

@@ -6,11 +6,11 @@ use super::*;
 use crate::core::link::{IDLE_TIMEOUT, LinkPhase, LinkPurpose};
 
 /// Enough groups for each node to lead four, on two cores.
-const GROUPS: u32 = 12;
+const GROUP_COUNT: u32 = 12;
 const KEYS: u64 = 200;
 
 fn two_core_world(options: Options) -> World {
-    let mut world = World::new(GROUPS, 1, options);
+    let mut world = World::new(GROUP_COUNT, 1, options);
     world.cluster.smp = 2;
     world
 }
@@ -36,7 +36,7 @@ fn ready_links(world: &World) -> Vec<ConnectionId> {
 
 /// Makes `leader` lead the groups that node 1 leads initially.
 fn move_first_nodes_groups(world: &mut World, leader: NodeId) {
-    (1..=GROUPS).step_by(3).for_each(|group| world.cluster.set_leader(GroupId(group), leader));
+    (1..=GROUP_COUNT).step_by(3).for_each(|group| world.cluster.set_leader(GroupId(group), leader));
 }
 
 #[test]
@@ -148,11 +148,9 @@ fn a_connection_that_nobody_uses_is_closed_after_a_while() {
 /// A group that stops answering, as after losing its quorum, must not affect others on the same connection.
 #[test]
 fn a_silent_group_does_not_affect_other_groups() {
-    let options = Options {
-        request_timeout: Micros::from_millis(200),
-        operation_timeout: Micros::from_secs(2),
-        ..Options::default()
-    };
+    let request_timeout = Micros::from_millis(200);
+    let operation_timeout = Micros::from_secs(2);
+    let options = Options { operation_timeout, request_timeout, ..Options::default() };
     let mut world = connected_world(options);
     let before = ready_links(&world);
     let started_at = world.now;
@@ -174,7 +172,7 @@ fn a_silent_group_does_not_affect_other_groups() {
     let applied = |ticket: u64| matches!(world.outcomes[&ticket], OwnedOutcome::Applied { .. });
     assert!((2_000..ticket).all(applied), "nobody waits for the silent group");
     for (ticket, _) in (1_000..).zip(&silent) {
-        assert_eq!(world.outcomes[&ticket], OwnedOutcome::Unknown(Doubt::TimedOut));
+        assert_eq!(world.outcomes[&ticket], Unknown(Doubt::TimedOut));
     }
     assert_eq!(world.core.counters().connections_lost, 0);
     assert_eq!(ready_links(&world), before);
@@ -198,7 +196,7 @@ fn a_silent_connection_is_given_up_for_every_group_on_it() {
 }
 
 /// Limits the client's connections as for a gateway on `core` of a fourth node with 16 cores.
-fn limit_links(world: &mut World, core: u16) {
+fn limit_connection_count(world: &mut World, core: u16) {
     world.core.limit_links(Some(PeerCore { node: NodeId(4), core: CoreId(core) }), 16);
 }
 
@@ -209,7 +207,7 @@ fn gateways_use_two_connections_per_node_and_distinct_relay_cores() {
         for core in 0..16 {
             let mut world = World::new(48, 1, Options::default());
             (world.cluster.smp, world.cluster.smp_unsaid) = (16, hide_smp);
-            limit_links(&mut world, core);
+            limit_connection_count(&mut world, core);
             append_all(&mut world, 0);
             world.assert_value_lengths(0..KEYS, 1);
             assert_eq!(world.core.counters().connections, 1 + 3 * 2);
@@ -224,11 +222,11 @@ fn gateways_use_two_connections_per_node_and_distinct_relay_cores() {
 }
 
 #[test]
-fn nothing_is_relayed_to_a_single_group_or_to_two_cores() {
-    for (groups, smp) in [(1, 16), (GROUPS, 2)] {
+fn requests_are_not_relayed_with_only_one_group_or_two_cores() {
+    for (groups, smp) in [(1, 16), (GROUP_COUNT, 2)] {
         let mut world = World::new(groups, 1, Options::default());
         world.cluster.smp = smp;
-        limit_links(&mut world, 5);
+        limit_connection_count(&mut world, 5);
         append_all(&mut world, 0);
         assert_eq!(world.cluster.forwarded, 0);
     }
@@ -240,7 +238,7 @@ fn enabling_the_connection_limit_closes_surplus_connections() {
     world.cluster.smp = 4;
     append_all(&mut world, 0);
     assert_eq!(ready_links(&world).len(), 3 * 4);
-    limit_links(&mut world, 0);
+    limit_connection_count(&mut world, 0);
     append_all(&mut world, 1);
     world.wait(IDLE_TIMEOUT);
     world.assert_value_lengths(0..KEYS, 2);

@@ -22,9 +22,9 @@ const HSET: EventType = (b'h', "hset");
 /// The per-field reply codes of the hash TTL commands.
 const REPLY_NO_FIELD: i64 = -2;
 const REPLY_NO_TTL: i64 = -1;
-const REPLY_UNCHANGED: i64 = 0;
-const REPLY_CHANGED: i64 = 1;
-const REPLY_REMOVED: i64 = 2;
+const REPLY_TTL_UNCHANGED: i64 = 0;
+const REPLY_TTL_CHANGED: i64 = 1;
+const REPLY_FIELD_DELETED: i64 = 2;
 
 /// Handles `HEXPIRE`, `HPEXPIRE`, `HEXPIREAT` and `HPEXPIREAT`.
 pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
@@ -37,7 +37,7 @@ pub(super) fn expire(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             reply.integer(match hash.field(name) {
                 None => REPLY_NO_FIELD,
                 Some(it) if !conditions.allows(it.deadline.cast_signed(), deadline) => {
-                    REPLY_UNCHANGED
+                    REPLY_TTL_UNCHANGED
                 }
                 Some(_) => set_field_ttl(hash, name, ttl_change, rules),
             });
@@ -70,11 +70,11 @@ pub(super) fn httl(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) 
             None => REPLY_NO_FIELD,
             Some(HashField { deadline: 0, .. }) => REPLY_NO_TTL,
             Some(HashField { deadline, .. }) => {
-                let base_ms = if is_relative { space.now() } else { -space.wall_offset_ms() };
+                let base_ms = if is_relative { space.now() } else { -space.log_to_wall_ms() };
                 let millis =
                     deadline.cast_signed().saturating_sub(base_ms).saturating_add(unit - 1);
                 if is_relative {
-                    space.record_ttl_validity(millis % unit);
+                    space.record_ttl_reply_valid_for(millis % unit);
                 }
                 millis / unit
             }
@@ -88,7 +88,7 @@ pub(super) fn hgetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
     let FieldOptions { ttl_change, field_args, .. } = FieldOptions::parse(space, args)?;
     let (ttl_change, rules) = (ttl_change.unwrap_or(TtlChange::Keep), space.rules());
     reply.array(field_args.len());
-    // TTLs can be changed while replying, because an oversized reply rolls back the whole command.
+    // It is safe to change TTLs before the reply is complete: if it grows too large, the whole command is rolled back.
     edit_ttls(space, args[1], ttl_change, |hash| {
         field_args.iter().try_for_each(|name| {
             reply.maybe_bulk(hash.get(name));
@@ -99,11 +99,12 @@ pub(super) fn hgetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
 }
 
 pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply) -> Outcome {
-    let FieldOptions { ttl_change, field_args, key_exists, fields_exist } =
+    let FieldOptions { ttl_change, field_args, key_exists, must_fields_exist } =
         FieldOptions::parse(space, args)?;
     let (hash, pairs) = (space.collection(args[1], Hash)?, field_args.as_chunks().0);
     let is_allowed = key_exists.is_none_or(|exists| exists != hash.is_empty())
-        && fields_exist.is_none_or(|exist| pairs.iter().all(|[it, _]| hash.contains(it) == exist));
+        && must_fields_exist
+            .is_none_or(|exist| pairs.iter().all(|[it, _]| hash.contains(it) == exist));
     reply.integer(is_allowed.into());
     if !is_allowed {
         return Ok(());
@@ -119,7 +120,7 @@ pub(super) fn hsetex(space: &mut Keyspace<'_>, args: Args<'_>, reply: &mut Reply
             };
         }
     })?;
-    space.handler_events = match ttl_change {
+    space.handler_keyspace_events = match ttl_change {
         Some(TtlChange::ExpireAt(_)) => &[HSET, HEXPIRE],
         // The fields are removed in a second edit, so that `WATCH` and keyspace events see the key created and deleted.
         Some(TtlChange::Expired) => {
@@ -142,7 +143,7 @@ fn edit_ttls(
     ttl_change: TtlChange,
     edit: impl FnOnce(&mut Collection<'_>) -> Outcome,
 ) -> Outcome {
-    space.handler_events = match ttl_change {
+    space.handler_keyspace_events = match ttl_change {
         TtlChange::Keep => &[],
         TtlChange::Persist => &[HPERSIST],
         TtlChange::ExpireAt(_) => &[HEXPIRE],
@@ -154,10 +155,11 @@ fn edit_ttls(
 /// Applies a TTL change to one field, and returns the field's reply code.
 fn set_field_ttl(hash: &mut Collection<'_>, name: &[u8], lifetime: TtlChange, rules: Rules) -> i64 {
     let Some(field) = hash.field(name) else { return REPLY_NO_FIELD };
-    // Setting a deadline copies the value, so an unchanged one is rewritten only to trigger `WATCH` and keyspace events.
+    // Setting a TTL copies the field's value, so skip an unchanged TTL if the hash is already marked as changed.
+    // Otherwise the write is still needed to trigger `WATCH` and keyspace events.
     let skips_repeats = hash.is_changed() && rules.bounds_repeated_arguments();
     match lifetime {
-        TtlChange::Keep => return REPLY_UNCHANGED,
+        TtlChange::Keep => return REPLY_TTL_UNCHANGED,
         TtlChange::Persist if field.deadline == 0 => return REPLY_NO_TTL,
         TtlChange::Persist => hash.set_deadline(name, 0),
         TtlChange::ExpireAt(deadline) if skips_repeats && deadline == field.deadline => {}
@@ -167,8 +169,8 @@ fn set_field_ttl(hash: &mut Collection<'_>, name: &[u8], lifetime: TtlChange, ru
         TtlChange::ExpireAt(deadline) => hash.set_deadline(name, deadline),
         TtlChange::Expired => {
             hash.remove(name);
-            return REPLY_REMOVED;
+            return REPLY_FIELD_DELETED;
         }
     }
-    REPLY_CHANGED
+    REPLY_TTL_CHANGED
 }

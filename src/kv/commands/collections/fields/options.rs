@@ -4,7 +4,7 @@
 use sunstar_commands::Id;
 use sunstar_txn::envelope::CallArgs;
 
-use crate::calls::arguments::{at_least, is_arg, parse_int};
+use crate::calls::arguments::{is_arg, parse_at_least, parse_int};
 use crate::calls::failure::{Failure, SYNTAX, invalid_expiry, owned_error, static_error};
 use crate::calls::{Args, Keyspace, Outcome};
 use crate::commands::keys::expiry::{ExpireConditions, ExpiryFormat};
@@ -29,7 +29,7 @@ pub(super) enum TtlChange {
 
 /// The arguments of the `HEXPIRE` family.
 pub(super) struct ExpireArgs<'a> {
-    /// The deadline, in the slot's time.
+    /// When the fields expire, by the clock of the key's slot.
     pub(super) deadline: i64,
     pub(super) conditions: ExpireConditions,
     pub(super) fields: CallArgs<'a>,
@@ -44,7 +44,7 @@ pub(super) struct FieldOptions<'a> {
     /// Whether the key must exist (Valkey's `XX`) or must not (`NX`).
     pub(super) key_exists: Option<bool>,
     /// Whether all fields must exist (`FXX`) or none may (`FNX`).
-    pub(super) fields_exist: Option<bool>,
+    pub(super) must_fields_exist: Option<bool>,
 }
 
 /// Returns the fields of `command key FIELDS numfields field…`.
@@ -52,7 +52,7 @@ pub(crate) fn parse_fields(args: CallArgs<'_>) -> Outcome<CallArgs<'_>> {
     if !is_arg(args[2], "FIELDS") {
         return Err(MISSING_FIELDS_ERROR);
     }
-    let count = at_least(1, args[3], "ERR Number of fields must be a positive integer")?;
+    let count = parse_at_least(1, args[3], "ERR Number of fields must be a positive integer")?;
     Some(&args[4..]).filter(|fields| fields.len() == count).ok_or(FIELD_COUNT_ERROR)
 }
 
@@ -72,7 +72,7 @@ impl<'a> ExpireArgs<'a> {
         if !is_arg(label, "FIELDS") {
             return Err(MISSING_FIELDS_ERROR);
         }
-        let count = at_least(1, count, "ERR Parameter `numFields` should be greater than 0")?;
+        let count = parse_at_least(1, count, "ERR Parameter `numFields` should be greater than 0")?;
         let (fields, after) = rest.split_at_checked(count).ok_or(FIELD_COUNT_ERROR)?;
         let conditions = match (before, after) {
             (_, []) => before.unwrap_or_default(),
@@ -95,12 +95,12 @@ impl<'a> FieldOptions<'a> {
                     return Err(static_error("ERR FIELDS keyword specified multiple times"));
                 }
                 (b"FIELDS", _) => options.field_args = take_field_args(&mut words, sets)?,
-                (b"FNX" | b"FXX", true) if options.fields_exist.is_some() => {
+                (b"FNX" | b"FXX", true) if options.must_fields_exist.is_some() => {
                     return Err(static_error(
                         "ERR Only one of FXX or FNX arguments can be specified",
                     ));
                 }
-                (b"FNX" | b"FXX", true) => options.fields_exist = Some(name == b"FXX"),
+                (b"FNX" | b"FXX", true) => options.must_fields_exist = Some(name == b"FXX"),
                 (b"NX" | b"XX", true) if options.key_exists.is_some() => return Err(SYNTAX),
                 (b"NX" | b"XX", true) => options.key_exists = Some(name == b"XX"),
                 (b"KEEPTTL", true) => *options.ensure_ttl_unset(sets)? = Some(TtlChange::Keep),
@@ -122,7 +122,7 @@ impl<'a> FieldOptions<'a> {
         Ok(options)
     }
 
-    /// Returns the TTL option for assignment. Fails if an earlier option has already set it.
+    /// Returns `ttl_change` for the caller to fill in. Fails if the command has already given a TTL option.
     const fn ensure_ttl_unset(&mut self, sets: bool) -> Outcome<&mut Option<TtlChange>> {
         match self.ttl_change {
             None => Ok(&mut self.ttl_change),
@@ -139,7 +139,7 @@ impl<'a> FieldOptions<'a> {
 /// Consumes `numfields` and the fields, or field-value pairs, that follow it.
 fn take_field_args<'a>(words: &mut CallArgs<'a>, are_pairs: bool) -> Outcome<CallArgs<'a>> {
     let [count, _, ..] = **words else { return Err(TOO_FEW_ARGUMENTS) };
-    let count = at_least(1, count, "ERR invalid number of fields")?;
+    let count = parse_at_least(1, count, "ERR invalid number of fields")?;
     *words = &words[1..];
     words.split_off(..count.saturating_mul(1 + usize::from(are_pairs))).ok_or(TOO_FEW_ARGUMENTS)
 }
@@ -151,7 +151,7 @@ fn parse_time(space: &Keyspace<'_>, form: ExpiryFormat, text: &[u8], name: &[u8]
     }
     let deadline = form.to_deadline(number, space);
     let deadline = deadline
-        .filter(|deadline| deadline.saturating_add(space.wall_offset_ms()) <= EXPIRY_MS_MAX);
+        .filter(|deadline| deadline.saturating_add(space.log_to_wall_ms()) <= EXPIRY_MS_MAX);
     deadline.ok_or_else(|| invalid_expiry(name))
 }
 

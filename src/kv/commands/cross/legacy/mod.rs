@@ -2,7 +2,7 @@
 
 pub(crate) mod slot_locks;
 
-use sunstar_meter::MeterPolicy;
+use sunstar_meter::CommandWorkLimits;
 
 use crate::calls::call::Call;
 use crate::calls::{Keyspace, work};
@@ -17,10 +17,11 @@ pub(super) fn apply_committed_write(space: &mut Keyspace<'_>, call: Call<'_>) {
     if space.slot_range.is_none() {
         space.start_work_meter();
     } else if is_planted(PlantedBug::CommitMeetsLimit) {
-        work::start_meter(u64::MAX, &MeterPolicy { elements_max: 2, ..work::LEGACY_METER_POLICY });
+        let limits = &CommandWorkLimits { elements_max: 2, ..work::LEGACY_COMMAND_WORK_LIMITS };
+        work::start_meter(u64::MAX, limits);
     } else {
-        work::start_meter(u64::MAX, &work::LEGACY_METER_POLICY);
+        work::start_meter(u64::MAX, &work::LEGACY_COMMAND_WORK_LIMITS);
     }
-    let mut reply = space.inner_reply(Vec::new());
+    let mut reply = space.new_nested_reply(Vec::new());
     _ = call.run(space, &mut reply);
 }

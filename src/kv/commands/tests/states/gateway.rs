@@ -6,15 +6,15 @@ use fastrand::Rng;
 use sunstar_base::call::call_of;
 use sunstar_base::scope::Scope;
 use sunstar_base::{ClusterVersion, Slot};
-use sunstar_commands::{Command, Flags, ScriptMode};
+use sunstar_commands::{BehaviorInScripts, Command, Flags};
 use sunstar_generator::{GeneratedCommand, KEYS_MAX};
 use sunstar_txn::{Answer, NO_FENCE, RUNS, SlotRanges, Step, Transaction};
 
 use super::groups::{KEYS, KeySetup, SLOTS, START_MS, TestGroups};
-use super::{KeyStates, is_keyspace_wide};
+use super::{InitialKeyStates, is_keyspace_wide};
 use crate::WaitNotice;
 
-/// The nonce of the gateway's own transactions and pipeline locks.
+/// The ID that this test gateway gives to all its transactions and pipeline locks.
 const NONCE: u64 = 2;
 
 /// The limit on a transaction's rounds: more than any command's chain of dependent requests.
@@ -33,26 +33,26 @@ pub(super) enum CommandForm {
     Plain,
     Multi,
     Script,
-    Once,
+    ExactlyOnce,
 }
 
 /// The path by which a call reaches its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
     /// One group has all the keys, and receives the command as a plain read, write or blocking call.
-    Direct,
-    /// The call is tried in a single group through the log, wrapped in the internal `LOCAL` call.
+    OneGroup,
+    /// The command is sent whole to one group's Raft log (as `LOCAL`), in the hope that the group has all its keys.
     Local,
-    PipelineLock,
+    UnderPipelineLock,
     /// Each key is in a separate group. The primary slot is that of the key with the given index.
     CrossGroup(usize),
-    /// The call runs as a transaction that locks slot ranges, and whose primary slot has none of the call's keys.
-    SlotRanges,
+    /// The command runs as a transaction that locks slot ranges. The slot that decides its commit has none of its keys.
+    TxnLockingSlotRanges,
 }
 
 #[derive(Debug)]
 pub(super) struct Request {
-    pub(super) sample: GeneratedCommand,
+    pub(super) generated: GeneratedCommand,
     pub(super) form: CommandForm,
     pub(super) repeat_count: usize,
     /// Whether the request's keys have TTLs, and whether its transaction watches them.
@@ -61,9 +61,9 @@ pub(super) struct Request {
 }
 
 impl CommandForm {
-    pub(super) fn supports(self, row: &'static Command) -> bool {
+    pub(super) fn supports_command(self, row: &'static Command) -> bool {
         if self == Self::Script {
-            return row.container().in_scripts != ScriptMode::NotAllowed;
+            return row.container().in_scripts != BehaviorInScripts::NotAllowed;
         }
         !row.keys.is_empty() || is_keyspace_wide(row)
     }
@@ -71,38 +71,39 @@ impl CommandForm {
 
 impl Route {
     pub(super) const fn crosses_groups(self) -> bool {
-        matches!(self, Self::CrossGroup(_) | Self::SlotRanges)
+        matches!(self, Self::CrossGroup(_) | Self::TxnLockingSlotRanges)
     }
 }
 
 impl Request {
-    pub(super) fn new(sample: GeneratedCommand, form: CommandForm, random: &mut Rng) -> Self {
+    pub(super) fn new(generated: GeneratedCommand, form: CommandForm, random: &mut Rng) -> Self {
         let (has_ttls, watches_keys) = (random.bool(), form == CommandForm::Multi && random.bool());
-        Self { sample, form, repeat_count: 1, has_ttls, watches_keys }
+        Self { generated, form, repeat_count: 1, has_ttls, watches_keys }
     }
 
     /// Returns the number of keys to create for the request.
     pub(super) fn key_count(&self) -> usize {
-        if is_keyspace_wide(self.sample.command) { KEYS_MAX } else { self.sample.key_count.max(1) }
+        let GeneratedCommand { command, key_count, .. } = self.generated;
+        if is_keyspace_wide(command) { KEYS_MAX } else { key_count.max(1) }
     }
 
-    /// Returns all routes that apply to the request, with `Route::Direct` first.
+    /// Returns all routes that apply to the request, with `Route::OneGroup` first.
     pub(super) fn routes(&self) -> Vec<Route> {
-        let mut routes = vec![Route::Direct, Route::Local, Route::SlotRanges];
-        if !is_keyspace_wide(self.sample.command) {
+        let mut routes = vec![Route::OneGroup, Route::Local, Route::TxnLockingSlotRanges];
+        if !is_keyspace_wide(self.generated.command) {
             let count = self.key_count();
             routes.push(Route::CrossGroup(KEYS_MAX));
-            routes.extend((count == 1).then_some(Route::PipelineLock));
+            routes.extend((count == 1).then_some(Route::UnderPipelineLock));
             routes.extend((0..count).filter(|_| count > 1).map(Route::CrossGroup));
         }
         routes
     }
 
-    pub(super) fn set_up_groups(&self, route: Route, setups: KeyStates) -> TestGroups {
-        let uses_all = is_keyspace_wide(self.sample.command);
+    pub(super) fn set_up_groups(&self, route: Route, setups: InitialKeyStates) -> TestGroups {
+        let uses_all = is_keyspace_wide(self.generated.command);
         let mut groups = TestGroups::new(ClusterVersion::NEWEST, route.crosses_groups(), uses_all);
         for (key, &setup) in setups[..self.key_count()].iter().enumerate() {
-            groups.set_up_key(key, setup, self.sample.fixture, self.has_ttls);
+            groups.set_up_key(key, setup, self.generated.fixture, self.has_ttls);
             if self.watches_keys && setup != KeySetup::Expired {
                 let reply = groups.write(SLOTS[key], &call_of(["WATCH", KEYS[key]])).unwrap();
                 let token = str::from_utf8(&reply).unwrap().lines().last().unwrap();
@@ -110,7 +111,7 @@ impl Request {
             }
         }
         if uses_all {
-            // Add more keys to one slot, so that one slot range has several.
+            // Add keys to one slot, so that a keyspace-wide command finds several keys in one slot range.
             groups.write(SLOTS[1], &call_of("MSET {c}x 1 {c}y 2 {c}z 3".split(' '))).unwrap();
         }
         groups
@@ -127,22 +128,22 @@ impl Request {
         groups.advance_clock();
         let primary = match route {
             Route::CrossGroup(key) => key,
-            Route::SlotRanges => KEYS_MAX,
+            Route::TxnLockingSlotRanges => KEYS_MAX,
             _ => 0,
         };
         let (slot, call, command) =
-            (SLOTS[primary], self.encode_call(groups, primary), self.sample.command);
+            (SLOTS[primary], self.encode_call(groups, primary), self.generated.command);
         match route {
-            Route::Direct if self.is_blocking() => block_then_cancel(groups, &call),
-            Route::Direct if self.form == CommandForm::Plain && command.is_read() => {
+            Route::OneGroup if self.is_blocking() => block_then_cancel(groups, &call),
+            Route::OneGroup if self.form == CommandForm::Plain && command.is_read() => {
                 groups.read(slot, &call)
             }
-            // A multi-key `ONCE` must take the `Route::Local` path, or it would cache the error for a slot of another
-            // group.
-            Route::Direct if self.form != CommandForm::Once || self.key_count() == 1 => {
+            // An exactly-once (`ONCE`) command with several keys must use `Route::Local`. Sent directly, it would store
+            // the error for a key in another group as its result.
+            Route::OneGroup if self.form != CommandForm::ExactlyOnce || self.key_count() == 1 => {
                 groups.write(slot, &call)
             }
-            Route::Direct | Route::Local => {
+            Route::OneGroup | Route::Local => {
                 let answer = groups.write(slot, &[Step::Local.head(), call].concat())?;
                 match Answer::read(&answer) {
                     Some(Answer::Committed(_, reply)) => Some(reply.to_vec()),
@@ -150,14 +151,14 @@ impl Request {
                     _ => Some(answer),
                 }
             }
-            Route::PipelineLock => {
+            Route::UnderPipelineLock => {
                 groups.try_pipeline_lock(NONCE, primary).then_some(())?;
                 let reply = groups.write(slot, &[Step::Within.of_claim(NONCE), call].concat());
                 groups.apply_final_step(slot, &Step::Release.of_claim(NONCE));
                 reply
             }
             Route::CrossGroup(_) => run_transaction(groups, slot, None, &call),
-            Route::SlotRanges => {
+            Route::TxnLockingSlotRanges => {
                 let next_slots = SLOTS.iter().filter_map(|slot| Slot::new(slot.number() + 1));
                 let range_starts = next_slots.filter(|_| !is_keyspace_wide(command)).chain(*SLOTS);
                 run_transaction(groups, slot, Some(&SlotRanges::new(range_starts, slot)), &call)
@@ -165,16 +166,16 @@ impl Request {
         }
     }
 
-    /// Returns whether the request is sent with `BLOCK` when one group has all its keys.
+    /// Returns whether the request is wrapped in the internal blocking call (`BLOCK`) if one group has all its keys.
     pub(super) fn is_blocking(&self) -> bool {
-        self.sample.command.has(Flags::BLOCKING)
+        self.generated.command.has(Flags::BLOCKING)
             && (self.form == CommandForm::Plain
-                || self.form == CommandForm::Once && self.key_count() == 1)
+                || self.form == CommandForm::ExactlyOnce && self.key_count() == 1)
     }
 
     /// Encodes the request as a call to the slot of key number `primary`.
     pub(super) fn encode_call(&self, groups: &TestGroups, primary: usize) -> Vec<u8> {
-        let GeneratedCommand { command, ref words, key_count, .. } = self.sample;
+        let GeneratedCommand { command, ref words, key_count, .. } = self.generated;
         let head = call_of(is_keyspace_wide(command).then_some("KEYSPACE"));
         let (own, count) = ([head, call_of(words)].concat(), call_of(["INCR", COUNTER_KEY]));
         let parts = match self.form {
@@ -191,7 +192,7 @@ impl Request {
                 call_of(&KEYS[..key_count]),
                 call_of(words),
             ],
-            CommandForm::Once => {
+            CommandForm::ExactlyOnce => {
                 vec![call_of(["ONCE", KEYS[primary], &format!("{START_MS}-1-1"), "1"]), own]
             }
         };
@@ -201,17 +202,21 @@ impl Request {
 }
 
 /// Sends one step of a blocking wait, such as `START` or `CANCEL`, to the slot of the first key.
-pub(super) fn send_block_step(groups: &mut TestGroups, step: &str, call: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn send_wait_request(
+    groups: &mut TestGroups,
+    step: &str,
+    call: &[u8],
+) -> Option<Vec<u8>> {
     groups.write(SLOTS[0], &[&call_of(["BLOCK", step, "id"]), call].concat())
 }
 
 fn block_then_cancel(groups: &mut TestGroups, call: &[u8]) -> Option<Vec<u8>> {
-    let reply = send_block_step(groups, "START", call)?;
+    let reply = send_wait_request(groups, "START", call)?;
     if WaitNotice::read(&reply).is_none() {
         return Some(reply);
     }
     groups.resource_limit = None;
-    assert_eq!(send_block_step(groups, "CANCEL", call).unwrap(), b"+CANCELLED\r\n");
+    assert_eq!(send_wait_request(groups, "CANCEL", call).unwrap(), b"+CANCELLED\r\n");
     Some(b"_\r\n".to_vec())
 }
 

@@ -11,9 +11,10 @@ use sunstar_base::{ClusterVersion, GroupId, Sequence, SessionId, Slot, SlotSet, 
 use sunstar_generator::{Fixture, KEYS_MAX};
 use sunstar_rdb::payload;
 use sunstar_store::table::Entry;
-use sunstar_txn::locks::ACQUIRED_PREFIX;
+use sunstar_txn::locks::LOCK_REPLY_PREFIX;
 use sunstar_txn::{Answer, Step, Transaction};
 
+use self::KeyUnavailableReason::{Locked, Migrating, MigratingIn, PipelineLock, RangeLock};
 use crate::commands::tests::locks::lock_call;
 use crate::state::transactions::unfinished_txns;
 use crate::{Limits, Machine, Operation, SizeLimit, SlotState, Status};
@@ -40,7 +41,7 @@ pub(super) enum KeySetup {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum AccessFault {
+pub(super) enum KeyUnavailableReason {
     Locked,
     RangeLock,
     PipelineLock,
@@ -48,29 +49,24 @@ pub(super) enum AccessFault {
     MigratingIn,
 }
 
-pub(super) const KEY_ACCESS_FAULTS: [AccessFault; 5] = [
-    AccessFault::Locked,
-    AccessFault::RangeLock,
-    AccessFault::PipelineLock,
-    AccessFault::Migrating,
-    AccessFault::MigratingIn,
-];
+pub(super) const KEY_ACCESS_FAULTS: [KeyUnavailableReason; 5] =
+    [Locked, RangeLock, PipelineLock, Migrating, MigratingIn];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ResourceLimit {
     /// Memory is full, except for the reserve for commands that add no data.
     FullMemory,
     /// Memory is full, and there is no reserve.
-    FullWithoutReserve,
+    MemoryFullWithoutReserve,
     /// The bytes that each log entry may add before its call is deferred.
-    EntryGrowthBytes(u64),
+    MemoryGrowthPerLogEntry(u64),
     Instructions(u64),
     ReplyBytes(usize),
     StringBytes(usize),
-    /// A limit of `bytes` on both state growth and temporary memory, and of `work` on instructions.
+    /// One limit on both state growth and temporary memory, and another on instructions.
     MemoryAndWork {
-        bytes: u64,
-        work: u64,
+        memory_limit_bytes: u64,
+        instructions: u64,
     },
 }
 
@@ -89,7 +85,7 @@ pub(super) struct TestGroups {
     machines: Vec<(Machine, SessionId)>,
     now_ms: u64,
     pub(super) resource_limit: Option<ResourceLimit>,
-    access_fault: Option<(Slot, AccessFault)>,
+    blocked_slot_and_cause: Option<(Slot, KeyUnavailableReason)>,
     /// The keys that the client watches, each followed by its version token.
     pub(super) watched_keys: Vec<Vec<u8>>,
 }
@@ -102,8 +98,8 @@ impl ResourceLimit {
     pub(super) fn random_variants(random: &mut Rng) -> [Self; 6] {
         [
             Self::FullMemory,
-            Self::FullWithoutReserve,
-            Self::EntryGrowthBytes(random.u64(..600)),
+            Self::MemoryFullWithoutReserve,
+            Self::MemoryGrowthPerLogEntry(random.u64(..600)),
             Self::Instructions(random.u64(40..80) << random.u8(..7)),
             Self::ReplyBytes(random.usize(8..16) << random.u8(..4)),
             Self::StringBytes(random.usize(1..4)),
@@ -137,7 +133,7 @@ impl TestGroups {
             KeySetup::Absent => return,
             KeySetup::Expired => (content, Some("1")),
             KeySetup::Populated => (content, expires.then_some("3600000")),
-            KeySetup::OtherType => (content.of_other_type(), None),
+            KeySetup::OtherType => (content.with_other_redis_type(), None),
         };
         let commands = content.setup_commands(KEYS[key], key).into_iter().map(call_of);
         for call in commands.chain(ttl_ms.map(|it| call_of(["PEXPIRE", KEYS[key], it]))) {
@@ -150,19 +146,17 @@ impl TestGroups {
         self.now_ms = START_MS + 2;
     }
 
-    pub(super) fn block_key(&mut self, key: usize, access_fault: AccessFault) {
+    pub(super) fn make_key_inaccessible(&mut self, key: usize, access_fault: KeyUnavailableReason) {
         let slot = SLOTS[key];
-        self.access_fault = Some((slot, access_fault));
+        self.blocked_slot_and_cause = Some((slot, access_fault));
         let mut hold = Step::Hold.of(&competing_transaction());
         hold.extend(call_of([call_of([call_of(["DEL", KEYS[key]])])]));
         match access_fault {
-            AccessFault::Locked => {}
-            AccessFault::RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
-            AccessFault::PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
-            AccessFault::Migrating => {
-                return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok());
-            }
-            AccessFault::MigratingIn => return self.reimport_slot(slot),
+            Locked => {}
+            RangeLock => hold.extend(call_of([slot.number().to_le_bytes()])),
+            PipelineLock => return assert!(self.try_pipeline_lock(RIVAL, key)),
+            Migrating => return assert!(self.begin_entry(slot).freeze_slot(slot).is_ok()),
+            MigratingIn => return self.reimport_slot(slot),
         }
         let answer = self.write(slot, &hold).expect("served");
         assert!(matches!(Answer::read(&answer), Some(Answer::Receipt(_))), "{answer:?}");
@@ -171,29 +165,28 @@ impl TestGroups {
     /// Removes the injected lock or migration, and restores the normal limits.
     pub(super) fn clear_faults(&mut self) {
         self.resource_limit = None;
-        let Some((slot, access_fault)) = self.access_fault.take() else { return };
+        let Some((slot, access_fault)) = self.blocked_slot_and_cause.take() else { return };
         match (self.machine(slot).slot_state(slot), access_fault) {
-            (SlotState::Frozen { log_index }, _) => {
-                self.begin_entry(slot).unfreeze_slot(slot, log_index).unwrap();
+            (SlotState::Frozen { frozen_at_index }, _) => {
+                self.begin_entry(slot).unfreeze_slot(slot, frozen_at_index).unwrap();
             }
             (SlotState::Arriving(import), _) => {
-                self.begin_entry(slot).serve_slot(slot, import.id).unwrap();
+                self.begin_entry(slot).serve_imported_slot(slot, import.id).unwrap();
             }
-            (_, AccessFault::PipelineLock) => {
-                self.apply_final_step(slot, &Step::Release.of_claim(RIVAL));
-            }
+            (_, PipelineLock) => self.apply_final_step(slot, &Step::Release.of_claim(RIVAL)),
             _ => self.apply_final_step(slot, &Step::Drop.of(&competing_transaction())),
         }
     }
 
     pub(super) fn try_pipeline_lock(&mut self, nonce: u64, key: usize) -> bool {
-        self.write(SLOTS[key], &lock_call(nonce, &[KEYS[key]])).as_deref() == Some(ACQUIRED_PREFIX)
+        self.write(SLOTS[key], &lock_call(nonce, &[KEYS[key]])).as_deref()
+            == Some(LOCK_REPLY_PREFIX)
     }
 
     /// Applies a final step of a transaction or pipeline, and asserts that it succeeds even with full memory.
     pub(super) fn apply_final_step(&mut self, slot: Slot, step: &[u8]) {
         let limit = self.resource_limit;
-        self.resource_limit.get_or_insert(ResourceLimit::FullWithoutReserve);
+        self.resource_limit.get_or_insert(ResourceLimit::MemoryFullWithoutReserve);
         let reply = self.write(slot, step).map(|it| it.escape_ascii().to_string());
         assert_eq!(reply.as_deref(), Some("+OK\\r\\n"), "{}", step.escape_ascii());
         self.resource_limit = limit;
@@ -216,11 +209,11 @@ impl TestGroups {
     /// Runs a call as a read, outside the log.
     pub(super) fn read(&mut self, slot: Slot, call: &[u8]) -> Option<Vec<u8>> {
         let answer =
-            self.begin_entry(slot).call_with_chunk_owner(Some(Owner::default()), slot, call);
+            self.begin_entry(slot).call_with_chunked_replies(Some(Owner::default()), slot, call);
         answer.ok().filter(|(status, _)| *status == Status::Ok).map(|(_, reply)| reply)
     }
 
-    /// Returns each slot's content hash, which covers its keys, their versions and its records.
+    /// Returns each slot's content hash, which covers its keys, their versions and the slot's internal records.
     pub(super) fn slot_hashes(&self) -> [u64; KEYS_MAX + 1] {
         SLOTS.map(|slot| self.live_keys(slot).map(Entry::content_hash).fold(0, u64::wrapping_add))
     }
@@ -228,16 +221,17 @@ impl TestGroups {
     pub(super) fn keys(&self) -> ValuesByKey {
         let mut keys = ValuesByKey::new();
         for &slot in &*SLOTS {
-            for entry in self.live_keys(slot).filter(|entry| !entry.is_record()) {
+            for entry in self.live_keys(slot).filter(|entry| !entry.is_internal_record()) {
                 let order = self.machine(slot).tables().database_map(slot);
-                let database = (0..DATABASES).find(|&it| entry.is_key_in(order.stored_number(it)));
+                let database = (0..DATABASES)
+                    .find(|&it| entry.is_user_key_in_database(order.stored_number(it)));
                 let (elements, dump) = match entry.collection() {
                     // Compare `DUMP` payloads, because a stream's internal records depend on its history.
                     Some(all) => {
                         let copy = all.to_rdb();
                         (copy.elements().len(), payload::dump_collection(&copy))
                     }
-                    None => (0, entry.text().unwrap().to_vec()),
+                    None => (0, entry.as_string().unwrap().to_vec()),
                 };
                 let dump = dump.escape_ascii().to_string();
                 let name = (entry.key().escape_ascii().to_string(), database.unwrap());
@@ -299,30 +293,31 @@ impl TestGroups {
         // Advance the clock after `begin_entry`, so that the call sees expired keys that have not been removed.
         machine.begin_next_entry(machine.clock());
         machine.advance_clock(WallTime(self.now_ms * 1_000));
-        let full = SizeLimit { bytes_max: 1, is_hard: true };
+        let full = SizeLimit::hard(1);
         match self.resource_limit {
-            Some(ResourceLimit::FullMemory) => machine.set_limit(full),
-            Some(ResourceLimit::FullWithoutReserve) => {
+            Some(ResourceLimit::FullMemory) => machine.set_size_limit(full),
+            Some(ResourceLimit::MemoryFullWithoutReserve) => {
                 (limits.memory_reserve_min, limits.undo_bytes_max) = (0, 0);
-                machine.set_limit(full);
+                machine.set_size_limit(full);
             }
-            Some(ResourceLimit::EntryGrowthBytes(bytes)) => {
+            Some(ResourceLimit::MemoryGrowthPerLogEntry(bytes)) => {
                 limits.memory_reserve_min = 0;
-                machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: false });
+                let bytes_max = machine.bytes() + bytes;
+                machine.set_size_limit(SizeLimit { bytes_max, is_hard: false });
             }
             Some(ResourceLimit::Instructions(instructions)) => limits.work_max = instructions,
             Some(ResourceLimit::ReplyBytes(bytes)) => limits.long_reply_max = bytes,
-            Some(ResourceLimit::MemoryAndWork { bytes, work }) => {
-                (limits.undo_bytes_max, limits.work_max) = (bytes, work);
+            Some(ResourceLimit::MemoryAndWork { memory_limit_bytes, instructions }) => {
+                (limits.undo_bytes_max, limits.work_max) = (memory_limit_bytes, instructions);
                 // These tests do not fetch chunked replies, so all replies stay inline.
                 limits.inline_reply_bytes_max = usize::MAX;
-                machine.set_limit(SizeLimit { bytes_max: machine.bytes() + bytes, is_hard: true });
+                machine.set_size_limit(SizeLimit::hard(machine.bytes() + memory_limit_bytes));
             }
             Some(ResourceLimit::StringBytes(_)) | None => {}
         }
         machine.set_limits(limits);
         if let Some(ResourceLimit::MemoryAndWork { .. }) = self.resource_limit {
-            machine.use_entry_limit_for_reads();
+            machine.apply_memory_budget_to_reads();
         }
         machine
     }

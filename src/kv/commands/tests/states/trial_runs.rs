@@ -5,14 +5,14 @@ use std::collections::VecDeque;
 use sunstar_base::limits::CALL_MAX;
 use sunstar_base::{Micros, Slot, Time, WallTime};
 use sunstar_txn::coordinator::{Coordinator, Failure, Host, Method, Start};
-use sunstar_txn::rehearsal::{Cue, SlotPayloads};
+use sunstar_txn::rehearsal::{Cue, MessagesBySlot};
 use sunstar_txn::{Keepers, SlotRanges, Transaction};
 
 use super::groups::{SLOTS, TestGroups};
 use crate::{ResumeContext, TrialRun, TrialRunConfig};
 
 #[derive(Default)]
-struct Gateway {
+struct TestGateway {
     /// The steps waiting to be sent: target slot, encoded call, and whether it is a read.
     pending_steps: VecDeque<(Slot, Vec<u8>, bool)>,
     trial_run: Option<TrialRun>,
@@ -21,27 +21,27 @@ struct Gateway {
     primary_group: Vec<Slot>,
 }
 
-/// Runs a call as a trial run at the gateway and commits it. Returns the reply, or `None` if it exceeded a limit.
+/// Runs `call` at the gateway on copies of its keys, then commits. Returns the reply, or `None` if it hit a limit.
 pub(super) fn run_at_gateway(groups: &mut TestGroups, call: Vec<u8>) -> Option<Vec<u8>> {
-    run_coordinator(groups, Gateway::default(), Method::Rehearsed, &SLOTS[..1], call)
+    run_coordinator(groups, TestGateway::default(), Method::Rehearsed, &SLOTS[..1], call)
 }
 
-/// Like [`run_at_gateway`], but first lets two groups try to execute the call themselves. The primary slot is the last
-/// of `SLOTS`, which the call does not use. `is_colocated`: the call's keys are in the primary's group.
-pub(super) fn run_in_groups_first(
+/// Like [`run_at_gateway`], but first tries to execute the command inside two Raft groups. The last of `SLOTS` decides
+/// the commit, and has none of the command's keys. `is_colocated` puts those keys in that slot's group.
+pub(super) fn try_in_groups_then_gateway(
     groups: &mut TestGroups,
     call: Vec<u8>,
     is_colocated: bool,
 ) -> Option<Vec<u8>> {
     let slots: Vec<_> = SLOTS.iter().rev().copied().collect();
     let primary_group = slots[..if is_colocated { slots.len() } else { 1 }].to_vec();
-    let gateway = Gateway { primary_group, ..Gateway::default() };
+    let gateway = TestGateway { primary_group, ..TestGateway::default() };
     run_coordinator(groups, gateway, Method::Delegated, &slots, call)
 }
 
 fn run_coordinator(
     groups: &mut TestGroups,
-    mut gateway: Gateway,
+    mut gateway: TestGateway,
     method: Method,
     slots: &[Slot],
     call: Vec<u8>,
@@ -63,7 +63,7 @@ fn run_coordinator(
     gateway.trial_run.map_or(Some(reply), |it| it.into_reply(&mut Vec::new())?.ok())
 }
 
-impl Host<Vec<u8>> for Gateway {
+impl Host<Vec<u8>> for TestGateway {
     fn now(&self) -> Time {
         Time(0)
     }
@@ -83,8 +83,8 @@ impl Host<Vec<u8>> for Gateway {
         }
     }
 
-    fn draft(&mut self, call: &Vec<u8>, delegates: Option<&Keepers>) -> Option<SlotPayloads> {
-        crate::predict_requests(call, delegates)
+    fn draft(&mut self, call: &Vec<u8>, delegates: Option<&Keepers>) -> Option<MessagesBySlot> {
+        crate::predict_per_slot_requests(call, delegates)
     }
 
     fn nonce(&mut self) -> u64 {
@@ -121,12 +121,12 @@ impl Host<Vec<u8>> for Gateway {
         self.trial_run = Some(TrialRun::new(call.clone(), config));
     }
 
-    fn rehearse(&mut self, responses: SlotPayloads, has_locks: bool) -> Cue {
-        let trial_run = self.trial_run.as_mut().expect("it has begun");
-        trial_run.resume(responses, ResumeContext { now: Time(0), has_locks, free_bytes: 0 })
+    fn rehearse(&mut self, responses: MessagesBySlot, txn_holds_locks: bool) -> Cue {
+        let context = ResumeContext { now: Time(0), txn_holds_locks, free_memory_bytes: 0 };
+        self.trial_run.as_mut().expect("it has begun").resume(responses, context)
     }
 
-    fn end_rehearsal(&mut self, has_committed: bool) -> SlotPayloads {
+    fn end_rehearsal(&mut self, has_committed: bool) -> MessagesBySlot {
         self.trial_run.as_mut().map(|it| it.release_key_copies(has_committed)).unwrap_or_default()
     }
 }

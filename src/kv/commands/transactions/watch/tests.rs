@@ -8,14 +8,14 @@ use sunstar_base::{GroupId, Index, Sequence, SessionId, Slot, SlotSet, Term, Wal
 
 use crate::{Machine, Operation, Status};
 
-fn test_slot() -> Slot {
+fn slot_of_test_keys() -> Slot {
     Slot::of_key(b"{t}")
 }
 
 struct TestGroup {
     machine: Machine,
     session: SessionId,
-    sequence: u64,
+    last_command_sequence: u64,
     position_in_entry: u32,
 }
 
@@ -23,7 +23,7 @@ impl TestGroup {
     fn new(id: u32, served: &SlotSet) -> Self {
         let (machine, session) =
             Machine::new(GroupId(id), served).with_session(WallTime(1_000_000));
-        Self { machine, session, sequence: 0, position_in_entry: 0 }
+        Self { machine, session, last_command_sequence: 0, position_in_entry: 0 }
     }
 
     fn begin_entry(&mut self, now_ms: u64) {
@@ -33,11 +33,11 @@ impl TestGroup {
 
     /// Applies a call as the next command of the current log entry.
     fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Vec<u8> {
-        self.sequence += 1;
-        let (sequence, call) = (Sequence(self.sequence), call_of(args));
+        self.last_command_sequence += 1;
+        let (sequence, call) = (Sequence(self.last_command_sequence), call_of(args));
         let mut batch = self.machine.begin_batch(self.session, sequence).expect("open");
-        let operation = Operation::Call { slot: test_slot(), call: &call };
-        let answer = batch.apply_op(self.position_in_entry, self.sequence, operation);
+        let operation = Operation::Call { slot: slot_of_test_keys(), call: &call };
+        let answer = batch.apply_op(self.position_in_entry, self.last_command_sequence, operation);
         self.position_in_entry += 1;
         assert_eq!(answer.status, Status::Ok);
         answer.reply.expect("a call has a reply").to_vec()
@@ -45,7 +45,7 @@ impl TestGroup {
 
     fn read_versions(&self, keys: &[String]) -> Vec<Option<String>> {
         let call = call_of(std::iter::once("VERSION").chain(keys.iter().map(String::as_str)));
-        let (status, reply) = self.machine.call(test_slot(), &call).expect("served");
+        let (status, reply) = self.machine.run_read(slot_of_test_keys(), &call).expect("served");
         assert_eq!(status, Status::Ok);
         parse_tokens(&reply)
     }
@@ -137,11 +137,11 @@ impl RedisModel {
 }
 
 struct Watcher {
-    /// The watched keys with their version tokens; `None` for a missing key that still needs a `WATCH` call.
+    /// Each watched key, with its version when it was watched; `None` if it is absent and `WATCH` is yet to be sent.
     keys: Vec<(String, Option<String>)>,
     /// Whether a watched key was modified after its version token was obtained.
     is_touched: bool,
-    /// Whether a missing key was modified between the `VERSION` read and the `WATCH` call.
+    /// Whether an absent key was written after the client found it missing, but before its `WATCH` took effect.
     changed_before_watch: bool,
 }
 
@@ -308,10 +308,10 @@ impl WatchSimulation {
         let [one, other] = &mut self.groups;
         let (source, target) = if self.owner_group == 0 { (one, other) } else { (other, one) };
         target.begin_entry(self.now);
-        let import_id = target.machine.begin_import(test_slot()).expect("absent");
-        let first = source.machine.export_slot(test_slot()).expect("served");
+        let import_id = target.machine.begin_import(slot_of_test_keys()).expect("absent");
+        let first = source.machine.export_slot(slot_of_test_keys()).expect("served");
         let mut chunks = first.all_chunks(import_id);
-        target.machine.import_chunk_per_entry(&mut chunks, 50);
+        target.machine.import_slot_chunks(&mut chunks, 50);
         // Writes during the migration are sent in a second round.
         source.begin_entry(self.now);
         let key = format!("{{t}}{}", self.rng.u8(..4));
@@ -320,13 +320,13 @@ impl WatchSimulation {
             let touched = self.redis_model.call(words, self.now);
             self.watchers.iter_mut().for_each(|watcher| watcher.record_changes(&touched));
         }
-        let frozen = source.machine.freeze_slot(test_slot()).expect("served");
-        let last = source.machine.export_slot(test_slot()).expect("frozen");
+        let frozen = source.machine.freeze_slot(slot_of_test_keys()).expect("served");
+        let last = source.machine.export_slot(slot_of_test_keys()).expect("frozen");
         let mut chunks = last.changes_since(&first, import_id, chunks.sequence());
-        target.machine.import_chunk_per_entry(&mut chunks, 50);
+        target.machine.import_slot_chunks(&mut chunks, 50);
         target.begin_entry(self.now);
-        target.machine.serve_slot(test_slot(), import_id).expect("it has arrived");
-        source.machine.drop_slot(test_slot(), frozen).expect("frozen");
+        target.machine.serve_imported_slot(slot_of_test_keys(), import_id).expect("it has arrived");
+        source.machine.drop_slot(slot_of_test_keys(), frozen).expect("frozen");
         self.owner_group = 1 - self.owner_group;
     }
 }
@@ -366,7 +366,7 @@ fn watch_mark_lasts_while_referenced_up_to_a_day() {
     let marks = |group: &TestGroup| group.machine.tables().transient_record_count();
     let first = watch(&mut group, 1_000);
     assert_eq!(watch(&mut group, 1_000), first, "both rely on one");
-    let counts = (group.machine.key_count(), group.machine.once_record_count());
+    let counts = (group.machine.key_count(), group.machine.exactly_once_record_count());
     assert_eq!(counts, (0, 0), "a mark is neither");
     assert_eq!(group.call(&["UNWATCH", "{t}a", &first]), b"+OK\r\n");
     assert_eq!(group.call(&["UNWATCH", "{t}a", "7.0"]), b"+OK\r\n");
@@ -397,6 +397,7 @@ fn a_read_goes_by_a_new_version_before_the_next_entry() {
     let mut machine = Machine::with_version(ClusterVersion::FIRST, GroupId(7), &SlotSet::full());
     machine.begin_entry(Index(1), Term(1), WallTime(1_000_000));
     machine.raise_cluster_version(ClusterVersion::SECOND);
-    let (_, reply) = machine.call(test_slot(), &call_of(["VERSION", "{t}a"])).expect("served");
+    let (_, reply) =
+        machine.run_read(slot_of_test_keys(), &call_of(["VERSION", "{t}a"])).expect("served");
     assert_eq!(reply, b"*1\r\n_\r\n", "an absent key has no sign until it is marked");
 }

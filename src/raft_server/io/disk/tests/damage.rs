@@ -6,7 +6,7 @@ use super::*;
 async fn intact_files() -> Files {
     let directory = temp_dir();
     let storage = open_storage(directory.path()).await;
-    write(&storage, GROUP, [RESET_RECORD]).await;
+    write(&storage, GROUP, [LOG_RESET_RECORD]).await;
     for index in 1..=15 {
         write(&storage, GROUP, [entry(1, index, 7_000)]).await;
     }
@@ -70,7 +70,7 @@ fn detects_a_missing_truncated_or_blank_segment() {
 #[test]
 fn detects_a_missing_newest_segment_after_a_crash() {
     with_new_storage(async |storage, path| {
-        write(&storage, GROUP, [RESET_RECORD]).await;
+        write(&storage, GROUP, [LOG_RESET_RECORD]).await;
         write(&storage, GROUP, (1..=5).map(|index| entry(1, index, 15_000))).await;
         drop(storage);
         fs::remove_file(path.join("segment-1.log")).unwrap();

@@ -6,7 +6,7 @@ use sunstar_base::checksum::crc32c;
 use super::*;
 
 async fn assert_unusable(path: &Path, node: NodeId, cause: &str) {
-    let options = Options { lock_timeout: Duration::ZERO, ..SMALL_OPTIONS };
+    let options = Options { lock_timeout: Duration::ZERO, ..SMALL_SEGMENTS };
     match DiskStorage::open_with(path, node, options).await {
         Err(StorageError::Unusable { detail, .. }) if detail.contains(cause) => {}
         other => panic!("expected {cause:?}: {other:?}"),
@@ -39,7 +39,7 @@ fn a_storage_that_is_dropped_with_its_executor_frees_the_directory() {
     for index in 1..4 {
         run(async {
             let storage = open_storage(directory.path()).await;
-            let start = (index == 1).then_some(RESET_RECORD);
+            let start = (index == 1).then_some(LOG_RESET_RECORD);
             write(&storage, GROUP, start.into_iter().chain([entry(1, index, 9)])).await;
             assert_eq!(read_log(&storage, GROUP).await.unwrap().entries.len() as u64, index);
         });
@@ -60,7 +60,7 @@ fn a_directory_with_other_files_is_refused_and_left_alone() {
 }
 
 /// Edits the text of the marker file, and recomputes its checksum.
-fn edit_marker(marker: &[u8], from: &str, to: &str) -> Vec<u8> {
+fn edit_marker_file_text(marker: &[u8], from: &str, to: &str) -> Vec<u8> {
     let text = str::from_utf8(marker).expect("text");
     let text = text.split_once("checksum").expect("a checksum").0.replace(from, to);
     format!("{text}checksum {:08x}\n", crc32c(text.as_bytes())).into_bytes()
@@ -87,7 +87,7 @@ fn the_marker_format_is_stable_and_later_versions_are_rejected() {
             closed-in-segment 0
             checksum"#]]
         .assert_eq(&lines.collect::<Vec<_>>().join("\n"));
-        *marker = edit_marker(marker, "sunstar-raft-host 1", "sunstar-raft-host 2");
+        *marker = edit_marker_file_text(marker, "sunstar-raft-host 1", "sunstar-raft-host 2");
         assert_unusable(restore_files(&files).path(), NODE, "format version 2").await;
     });
 }
@@ -97,7 +97,7 @@ fn a_first_start_can_be_interrupted_at_each_step() {
     run(async {
         let new = new_storage_files().await;
         let (listing, segment) = (&new["raft-host"][..], &new["segment-0.log"][..]);
-        let first = &edit_marker(listing, "segments 0", "segments ")[..];
+        let first = &edit_marker_file_text(listing, "segments 0", "segments ")[..];
         let steps: [&[(&str, &[u8])]; 6] = [
             &[("raft-host.tmp", &first[..9])],
             &[("raft-host", first)],
@@ -113,7 +113,7 @@ fn a_first_start_can_be_interrupted_at_each_step() {
             let files = read_files(directory.path());
             assert!(files.keys().eq(["log-end", "raft-host", "segment-0.log"]));
             let storage = open_storage(directory.path()).await;
-            write(&storage, GROUP, [RESET_RECORD]).await;
+            write(&storage, GROUP, [LOG_RESET_RECORD]).await;
             close_storage(storage).await;
             fs::remove_file(directory.path().join("segment-0.log")).unwrap();
             assert_damaged(try_open(directory.path()).await, "segment-0.log");

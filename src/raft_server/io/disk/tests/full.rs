@@ -12,7 +12,7 @@ use crate::io::tests::{run_test, wait_until};
 
 /// While the directory has a file of this name, the disk has no room for a segment.
 const DISK_FULL_FLAG_FILE: &str = "ballast";
-const VOTE: Record = Record::HardState(HardState { term: Term(4), vote: Some(NodeId(2)) });
+const VOTE_RECORD: Record = Record::HardState(HardState { term: Term(4), vote: Some(NodeId(2)) });
 
 fn in_directory_with_timeout(test: impl AsyncFnOnce(&Path)) {
     run_test(test(temp_dir().path()));
@@ -24,7 +24,7 @@ async fn open_fillable_storage(path: &Path) -> DiskStorage {
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     };
     let options =
-        Options { space_check_hook, idle_delay: Duration::from_millis(10), ..SMALL_OPTIONS };
+        Options { space_check_hook, idle_delay: Duration::from_millis(10), ..SMALL_SEGMENTS };
     DiskStorage::open_with(path, NODE, options).await.expect("the storage opens")
 }
 
@@ -33,7 +33,7 @@ async fn fill_disk(path: &Path) -> (DiskStorage, Vec<Record>) {
     let storage = open_fillable_storage(path).await;
     // Restart to get exactly one spare segment. A running log creates one or two, depending on the disk's speed.
     fs::write(path.join(DISK_FULL_FLAG_FILE), "").expect("a file");
-    write(&storage, GROUP, [RESET_RECORD]).await;
+    write(&storage, GROUP, [LOG_RESET_RECORD]).await;
     close_storage(storage).await;
     fs::remove_file(path.join(DISK_FULL_FLAG_FILE)).expect("it exists");
     let storage = open_fillable_storage(path).await;
@@ -42,7 +42,7 @@ async fn fill_disk(path: &Path) -> (DiskStorage, Vec<Record>) {
     let entries = (1..=3).map(|index| entry(1, index, 15_000));
     write(&storage, GROUP, entries.clone()).await;
     wait_until(|| storage.is_full()).await;
-    (storage, [RESET_RECORD].into_iter().chain(entries).collect())
+    (storage, [LOG_RESET_RECORD].into_iter().chain(entries).collect())
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn a_full_disk_stores_votes_reopens_and_recovers_when_idle() {
         let storage = open_fillable_storage(path).await;
         assert!(storage.is_full());
         assert_eq!(read_log(&storage, GROUP).await, replay_records(records));
-        write(&storage, GROUP, [VOTE]).await;
+        write(&storage, GROUP, [VOTE_RECORD]).await;
         fs::remove_file(path.join(DISK_FULL_FLAG_FILE)).unwrap();
         wait_until(|| !storage.is_full()).await;
         close_storage(storage).await;

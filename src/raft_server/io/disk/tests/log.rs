@@ -18,7 +18,7 @@ async fn recover_log(path: &Path) -> Option<StoredLog> {
 #[test]
 fn one_write_of_maximal_entries_can_span_segments() {
     let entries = (1..=4).map(|index| entry(1, index, crate::COMMAND_BYTES_MAX + 4096));
-    let records: Vec<_> = [RESET_RECORD].into_iter().chain(entries).collect();
+    let records: Vec<_> = [LOG_RESET_RECORD].into_iter().chain(entries).collect();
     in_directory(async |path| {
         let storage = DiskStorage::open(path, NODE).await.unwrap();
         write(&storage, GROUP, records.clone()).await;
@@ -30,8 +30,8 @@ fn one_write_of_maximal_entries_can_span_segments() {
 
 #[test]
 fn records_too_large_for_a_segment_are_an_error() {
-    let many = (0..600).map(|log| (GroupId(log), RESET_RECORD)).collect();
-    for records in [vec![(GROUP, RESET_RECORD), (GROUP, entry(1, 1, 60_000))], many] {
+    let many = (0..600).map(|log| (GroupId(log), LOG_RESET_RECORD)).collect();
+    for records in [vec![(GROUP, LOG_RESET_RECORD), (GROUP, entry(1, 1, 60_000))], many] {
         with_new_storage(async |storage, _| {
             let error = storage.write(records).await.unwrap_err();
             assert!(error.to_string().contains("too large, or there are too many"), "{error}");
@@ -43,15 +43,15 @@ fn records_too_large_for_a_segment_are_an_error() {
 #[test]
 fn a_torn_write_leaves_a_prefix_of_its_records() {
     let vote = Record::HardState(HardState { term: Term(4), vote: Some(NodeId(2)) });
-    let mut records = vec![RESET_RECORD, vote, Record::Doubt(Some(Doubt::Votes))];
+    let mut records = vec![LOG_RESET_RECORD, vote, Record::Doubt(Some(Doubt::Votes))];
     let durable = records.len();
     // No two of the large entries share a batch.
-    records.extend([entry(1, 1, 16_250), Record::Remove, RESET_RECORD, entry(2, 1, 9_000)]);
+    records.extend([entry(1, 1, 16_250), Record::Remove, LOG_RESET_RECORD, entry(2, 1, 9_000)]);
     records.push(entry(2, 2, 9_000));
     in_directory(async |path| {
         let mut versions = Vec::new();
         for part in [&records[..durable], &records[durable..]] {
-            let options = Options { segment_bytes: 68 << 10, ..SMALL_OPTIONS };
+            let options = Options { segment_bytes: 68 << 10, ..SMALL_SEGMENTS };
             let storage = DiskStorage::open_with(path, NODE, options).await.unwrap();
             write(&storage, GROUP, part.to_vec()).await;
             close_storage(storage).await;
@@ -69,7 +69,7 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
                 (kept..=records.len()).find(|&it| replay_records(records[..it].to_vec()) == found);
             let count = count.unwrap_or_else(|| panic!("cut at {cut}: {found:?} is no prefix"));
             (states, kept) = (states + usize::from(count > kept), count);
-            write(&storage, GroupId(1), [RESET_RECORD]).await;
+            write(&storage, GroupId(1), [LOG_RESET_RECORD]).await;
             close_storage(storage).await;
             assert_eq!(recover_log(torn.path()).await, found, "cut at {cut}");
         }
@@ -81,23 +81,23 @@ fn a_torn_write_leaves_a_prefix_of_its_records() {
 #[test]
 fn a_dropped_write_is_finished_before_the_storage_closes() {
     with_new_storage(async |storage, path| {
-        let records = vec![(GROUP, RESET_RECORD), (GROUP, entry(1, 1, 9))];
+        let records = vec![(GROUP, LOG_RESET_RECORD), (GROUP, entry(1, 1, 9))];
         assert!(poll_once(storage.write(records)).await.is_none());
         close_storage(storage).await;
-        assert_eq!(recover_log(path).await, replay_records([RESET_RECORD, entry(1, 1, 9)]));
+        assert_eq!(recover_log(path).await, replay_records([LOG_RESET_RECORD, entry(1, 1, 9)]));
     });
 }
 
 #[test]
 fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
     let (directory, busy) = (temp_dir(), GroupId(5_000));
-    let options = Options { segment_bytes: 256 << 10, ..SMALL_OPTIONS };
+    let options = Options { segment_bytes: 256 << 10, ..SMALL_SEGMENTS };
     run(async {
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
-        write(&storage, busy, [RESET_RECORD]).await;
+        write(&storage, busy, [LOG_RESET_RECORD]).await;
         for index in 1..=1_000 {
             let quiet = GroupId(u32::try_from(index).unwrap());
-            let mut records = vec![(quiet, RESET_RECORD), (quiet, entry(1, 1, 50))];
+            let mut records = vec![(quiet, LOG_RESET_RECORD), (quiet, entry(1, 1, 50))];
             records.push((busy, entry(1, index, 12_000)));
             records.push((busy, Record::Trim(Index(index - 1))));
             storage.write(records).await.unwrap();
@@ -107,7 +107,7 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
         let storage = open_storage(directory.path()).await;
         for quiet in 1..=1_000 {
             let found = read_log(&storage, GroupId(quiet)).await;
-            assert_eq!(found, replay_records([RESET_RECORD, entry(1, 1, 50)]));
+            assert_eq!(found, replay_records([LOG_RESET_RECORD, entry(1, 1, 50)]));
         }
         close_storage(storage).await;
     });
@@ -116,12 +116,13 @@ fn a_thousand_quiet_logs_do_not_keep_the_segments_of_a_busy_one() {
 #[test]
 fn removed_logs_do_not_accumulate_in_preambles() {
     in_directory(async |path| {
-        // Create more logs than fit in a segment's first batch, which repeats each log's state (fewer than 800 fit).
+        // Each segment starts with the state of every log, and fewer than 800 fit. Create and remove more.
         for life in 0..2 {
             let storage = open_storage(path).await;
             for round in life * 15..(life + 1) * 15 {
                 let logs = (round * 100..(round + 1) * 100).map(GroupId);
-                storage.write(logs.clone().map(|log| (log, RESET_RECORD)).collect()).await.unwrap();
+                let resets = logs.clone().map(|log| (log, LOG_RESET_RECORD));
+                storage.write(resets.collect()).await.unwrap();
                 storage.write(logs.map(|log| (log, Record::Remove)).collect()).await.unwrap();
                 assert_eq!(read_log(&storage, GroupId(round * 50)).await, None);
             }
@@ -132,7 +133,7 @@ fn removed_logs_do_not_accumulate_in_preambles() {
 
 /// Fills about 30 segments with entries 1 to 100.
 async fn grow_log(storage: &DiskStorage, path: &Path) {
-    write(storage, GROUP, [RESET_RECORD]).await;
+    write(storage, GROUP, [LOG_RESET_RECORD]).await;
     write(storage, GROUP, (1..=100).map(|index| entry(1, index, 15_000))).await;
     assert!(count_segments(path) > 25);
 }
@@ -142,7 +143,7 @@ fn an_idle_log_deletes_its_surplus_spares() {
     with_new_storage(async |storage, path| {
         grow_log(&storage, path).await;
         close_storage(storage).await;
-        // Reopen the storage, so that the empty batch that an idle log writes is not pending at the time of the trim.
+        // An idle log writes a final empty batch. Reopen the storage, so that none is still due when the test trims.
         let storage = open_storage(path).await;
         write(&storage, GROUP, [Record::Trim(Index(100))]).await;
         close_storage(storage).await;
@@ -172,13 +173,13 @@ fn an_idle_log_writes_its_closing_batch() {
     let path = directory.path().join("segment-0.log");
     run(async {
         // Disable direct I/O, because the test reads the file concurrently through the page cache.
-        let options = Options { idle_delay: POLL_INTERVAL, use_direct_io: false, ..SMALL_OPTIONS };
+        let options = Options { idle_delay: POLL_INTERVAL, use_direct_io: false, ..SMALL_SEGMENTS };
         let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
-        write(&storage, GROUP, [RESET_RECORD, entry(1, 1, 3_000)]).await;
+        write(&storage, GROUP, [LOG_RESET_RECORD, entry(1, 1, 3_000)]).await;
         while batch_offsets(&fs::read(&path).unwrap()).len() < 3 {
             crate::io::timers::sleep(POLL_INTERVAL).await;
         }
-        // The journal answers only after it has finished writing the idle log's final empty batch.
+        // This read is a barrier: it returns only after the empty batch that ends an idle log is fully written.
         read_log(&storage, GROUP).await;
         drop(storage);
         let mut bytes = fs::read(&path).unwrap();
@@ -196,8 +197,8 @@ fn a_segment_that_cannot_be_made_is_an_error_and_loses_nothing() {
     run(async {
         let storage = open_storage(directory.path()).await;
         fs::create_dir(&obstacle).unwrap();
-        let mut records = vec![RESET_RECORD];
-        write(&storage, GROUP, [RESET_RECORD]).await;
+        let mut records = vec![LOG_RESET_RECORD];
+        write(&storage, GROUP, [LOG_RESET_RECORD]).await;
         let error = loop {
             let next = entry(1, records.len() as u64, 5_000);
             match storage.write(vec![(GROUP, next.clone())]).await {
@@ -218,9 +219,9 @@ fn the_segment_is_open_for_durable_writes() {
     let directory = temp_dir();
     for use_direct_io in [true, false] {
         run(async {
-            let options = Options { use_direct_io, ..SMALL_OPTIONS };
+            let options = Options { use_direct_io, ..SMALL_SEGMENTS };
             let storage = DiskStorage::open_with(directory.path(), NODE, options).await.unwrap();
-            write(&storage, GROUP, [RESET_RECORD]).await;
+            write(&storage, GROUP, [LOG_RESET_RECORD]).await;
             let segment = directory.path().join("segment-0.log");
             let [descriptor] = &open_descriptors(&segment)[..] else { panic!("one is open") };
             let info = fs::read_to_string(format!("/proc/self/fdinfo/{descriptor}")).unwrap();

@@ -21,10 +21,10 @@ use crate::parts::{Record, SnapshotReader, SnapshotWriter, Storage, StorageError
 
 const NODE: NodeId = NodeId(3);
 const GROUP: GroupId = GroupId(7);
-const RESET_RECORD: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
+const LOG_RESET_RECORD: Record = Record::Reset { index: Index::ZERO, term: Term::ZERO };
 const LONG_TIMEOUT: Duration = Duration::from_hours(1);
 /// Options with small segments, no extra batch written when idle, and a long timeout for the directory lock.
-const SMALL_OPTIONS: Options = Options {
+const SMALL_SEGMENTS: Options = Options {
     segment_bytes: 64 << 10,
     idle_delay: LONG_TIMEOUT,
     lock_timeout: LONG_TIMEOUT,
@@ -59,7 +59,7 @@ fn with_new_storage(test: impl AsyncFnOnce(DiskStorage, &Path)) {
 }
 
 async fn try_open(path: &Path) -> Result<DiskStorage, StorageError> {
-    DiskStorage::open_with(path, NODE, SMALL_OPTIONS).await
+    DiskStorage::open_with(path, NODE, SMALL_SEGMENTS).await
 }
 
 async fn open_storage(path: &Path) -> DiskStorage {

@@ -15,7 +15,7 @@ struct Model {
     snapshot_index: u64,
     last_index: u64,
     /// Whether the log's last `Record::Trim` has been written again since the storage was last opened.
-    has_repeated_trim: bool,
+    is_trim_record_rewritten: bool,
 }
 
 impl Model {
@@ -24,14 +24,14 @@ impl Model {
         let doubts = [None, Some(Doubt::Entries), Some(Doubt::Votes), Some(Doubt::Blank)];
         let doubt = Record::Doubt(doubts[random.usize(..doubts.len())]);
         if self.expected_log.is_none() {
-            *self = Self { has_repeated_trim: true, ..Self::default() };
-            let start = [RESET_RECORD, Record::HardState(HardState::default()), doubt];
+            *self = Self { is_trim_record_rewritten: true, ..Self::default() };
+            let start = [LOG_RESET_RECORD, Record::HardState(HardState::default()), doubt];
             return match random.usize(..=start.len()) {
                 0 => vec![Record::Remove],
                 count => start[..count].to_vec(),
             };
         }
-        if !std::mem::replace(&mut self.has_repeated_trim, true) {
+        if !std::mem::replace(&mut self.is_trim_record_rewritten, true) {
             return vec![Record::Trim(Index(self.snapshot_index))];
         }
         match random.u32(..100) {
@@ -110,13 +110,13 @@ async fn run_writes(path: &Path, seed: u64, options: Options) {
         }
         storage = DiskStorage::open_with(path, NODE, options).await.expect("it opens again");
         for (&log, model) in &mut models {
-            model.has_repeated_trim = false;
+            model.is_trim_record_rewritten = false;
             model.assert_matches_storage(&storage, log).await;
         }
     }
     // Once the logs stop growing, segments that hold only obsolete entries must be released.
     for _ in 0..400 {
-        write(&storage, GroupId(LOG_COUNT), [RESET_RECORD]).await;
+        write(&storage, GroupId(LOG_COUNT), [LOG_RESET_RECORD]).await;
     }
     close_storage(storage).await;
     let entries = models.values().flat_map(|it| &it.expected_log).flat_map(|it| &it.entries);
@@ -127,18 +127,18 @@ async fn run_writes(path: &Path, seed: u64, options: Options) {
 
 #[test]
 fn stored_logs_match_the_model() {
-    run(run_writes(temp_dir().path(), 1, SMALL_OPTIONS));
+    run(run_writes(temp_dir().path(), 1, SMALL_SEGMENTS));
 }
 
 #[test]
 fn logs_match_the_model_without_direct_io() {
-    run(run_writes(temp_dir().path(), 2, Options { use_direct_io: false, ..SMALL_OPTIONS }));
+    run(run_writes(temp_dir().path(), 2, Options { use_direct_io: false, ..SMALL_SEGMENTS }));
 }
 
 /// Syncs are free on tmpfs, so this test runs most of the seeds.
 #[test]
 fn logs_match_the_model_on_tmpfs() {
     for seed in 22..26 {
-        run(run_writes(tempfile::tempdir_in("/dev/shm").unwrap().path(), seed, SMALL_OPTIONS));
+        run(run_writes(tempfile::tempdir_in("/dev/shm").unwrap().path(), seed, SMALL_SEGMENTS));
     }
 }

@@ -36,7 +36,7 @@ fn a_reader_survives_replacement_and_removal_of_its_snapshot() {
 fn a_dropped_writer_keeps_the_old_snapshot_and_leaks_nothing() {
     let old = vec![b"old".to_vec()];
     with_new_storage(async |storage, directory| {
-        write(&storage, GROUP, [RESET_RECORD]).await;
+        write(&storage, GROUP, [LOG_RESET_RECORD]).await;
         save_snapshot(&storage, GROUP, &old).await;
         drop(poll_once(storage.create_snapshot(GROUP)).await);
         drop(poll_once(storage.open_snapshot(GROUP)).await);

@@ -39,7 +39,8 @@ async fn expect_refusal(a: &mut Endpoint, b: &mut Endpoint) {
 async fn connect_as(end: &Endpoint, own: Option<&Path>, trusted: &Path, claimed: &Address) {
     let tls = ClientTls::from_files(trusted, own.map(|it| (it, it))).expect("usable");
     let mut tunnel = tls.connect(end.address.as_str()).expect("a name");
-    let bytes = [&connection_bytes(claimed, b"visit")[..], &Packet::goodbye().header].concat();
+    let bytes =
+        [&encode_greeting_and_frame(claimed, b"visit")[..], &Packet::goodbye().header].concat();
     tunnel.encrypt(&bytes).expect("queued");
     let (mut stream, mut input) = (end.connect_raw(b"").await, [0; 4096]);
     loop {

@@ -16,12 +16,12 @@ pub(crate) struct ApplyState {
     /// The bytes that may still be applied in this event-loop turn. At 0, ready entries wait for the next turn.
     pub budget_bytes: usize,
     /// Whether the previous event-loop turn used up its budget for applying entries.
-    pub exhausted_budget: bool,
-    pub partial_entry: Option<PartialEntry>,
+    pub is_budget_exhausted: bool,
+    pub partly_applied_entry: Option<PartlyAppliedEntry>,
 }
 
 /// An entry of which some commands are not executed yet.
-pub(crate) struct PartialEntry {
+pub(crate) struct PartlyAppliedEntry {
     pub payload: Bytes,
     /// The size of the unexecuted commands at the end of the payload.
     pub remaining_bytes: usize,
@@ -30,17 +30,17 @@ pub(crate) struct PartialEntry {
 }
 
 impl ApplyState {
-    pub(crate) fn begin_turn(&mut self, context: &Context) {
+    pub(crate) fn refill_budget(&mut self, context: &Context) {
         if self.budget_turn != context.turn_count {
-            (self.budget_turn, self.exhausted_budget, self.budget_bytes) =
+            (self.budget_turn, self.is_budget_exhausted, self.budget_bytes) =
                 (context.turn_count, self.budget_bytes == 0, APPLY_BYTES_PER_TURN);
         }
     }
 
-    /// Pauses applying for this event-loop turn, so that callers answered early (`enqueue`) resume before their
-    /// commands execute. Never twice in a row, to avoid starvation.
+    /// Applies nothing more in this event-loop iteration, so that callers of `enqueue` get to run before their commands
+    /// execute. It never pauses twice in a row, so applying cannot starve.
     pub(crate) fn yield_to_callers(&mut self) {
-        if !self.exhausted_budget {
+        if !self.is_budget_exhausted {
             self.budget_bytes = 0;
         }
     }
@@ -49,14 +49,15 @@ impl ApplyState {
         self.budget_bytes == 0
     }
 
-    /// Whether the last merged entry is only partly applied.
+    /// Whether applying has paused in the middle of a log entry, with some of its commands still to run.
     pub(crate) fn is_mid_entry(&self) -> bool {
-        self.partial_entry.is_some()
+        self.partly_applied_entry.is_some()
     }
 
     /// Abandons a partly applied entry and answers its callers, on shutdown or when a snapshot replaces the state.
     pub(crate) fn abandon_entry(&mut self, reason: &Reason) {
-        for mut reply in self.partial_entry.take().into_iter().flat_map(|partial| partial.replies) {
+        let Some(entry) = self.partly_applied_entry.take() else { return };
+        for mut reply in entry.replies {
             reply.answer_order_waiter();
             reply.fail(Error::Unknown(reason.clone()));
         }

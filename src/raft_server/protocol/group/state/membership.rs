@@ -14,7 +14,7 @@ pub(crate) struct MembershipState {
     /// Whether every lane has exactly the requested members, so that no reconfiguration check is needed.
     pub has_converged: bool,
     /// Another member's description of the group, kept while it is at least as new as the local membership.
-    pub peer_group_info: Option<GroupInfo>,
+    pub group_info_from_peer: Option<GroupInfo>,
     /// Whether the local membership has ever listed this host. A joiner replays memberships from before it joined.
     pub was_ever_member: bool,
     pub is_removed: bool,
@@ -24,17 +24,17 @@ pub(crate) struct MembershipState {
     pub next_query_at: Time,
     /// The earliest time to send the membership to a non-member again.
     pub notify_ex_member_at: Time,
-    pub waiters: Vec<ChangeWaiter>,
+    pub waiters: Vec<MembershipChangeWaiter>,
 }
 
-/// A caller whose membership or leader change is applied, but not yet in effect in the lanes.
-pub(crate) struct ChangeWaiter {
+/// A caller that waits for its applied membership or leader change to take effect in each of the group's Raft logs.
+pub(crate) struct MembershipChangeWaiter {
     pub change: MembershipChange,
     /// The first membership version that includes the change that the caller waits for.
-    pub generation: u64,
+    pub awaited_roster_version: u64,
     /// The timeout of a leader change. Membership changes have none, because new members may take hours to catch up.
     pub deadline: Time,
-    pub done: Callback<()>,
+    pub on_done: Callback<()>,
 }
 
 impl MembershipState {
@@ -56,13 +56,13 @@ impl MembershipState {
     }
 
     /// Whether another member has reported that the latest membership change is complete.
-    pub(crate) fn peer_saw_convergence(&self) -> bool {
-        self.peer_group_info.as_ref().is_some_and(|info| info.has_converged)
+    pub(crate) fn peer_reports_convergence(&self) -> bool {
+        self.group_info_from_peer.as_ref().is_some_and(|info| info.has_converged)
     }
 
     pub(crate) fn fail_waiters(self, reason: &Reason) {
         for waiter in self.waiters {
-            (waiter.done)(Err(Error::Unknown(reason.clone())));
+            (waiter.on_done)(Err(Error::Unknown(reason.clone())));
         }
     }
 }

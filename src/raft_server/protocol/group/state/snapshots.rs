@@ -12,10 +12,10 @@ use crate::protocol::deadline::NEVER;
 use crate::protocol::snapshot::StoredSnapshot;
 
 /// The minimum log growth between two snapshots, in bytes, however many groups share the host.
-const SNAPSHOT_GAP_BYTES_MIN: u64 = 16 << 10;
+const SNAPSHOT_LOG_GROWTH_MIN: u64 = 16 << 10;
 
 /// How far the log may grow past the snapshot threshold while an on-disk machine syncs.
-const LOG_OVERRUN_BYTES: u64 = 64 << 20;
+const LOG_GROWTH_DURING_SYNC_BYTES: u64 = 64 << 20;
 
 pub(crate) struct SnapshotState {
     pub stored_snapshot: StoredSnapshot,
@@ -24,14 +24,14 @@ pub(crate) struct SnapshotState {
     pub outgoing: BTreeMap<NodeId, OutgoingSnapshot>,
     pub lagging_members: BTreeMap<NodeId, LaggingMember>,
     /// Bytes of the entries applied since the last snapshot began.
-    pub log_bytes: u64,
+    pub log_bytes_since_snapshot: u64,
     /// Whether the stored snapshot could not be read. A new snapshot of the intact in-memory state repairs that.
     pub is_unreadable: bool,
     /// When an idle on-disk state machine syncs, so that a restart need not reapply its last commands.
-    pub idle_sync_at: Time,
+    pub sync_idle_machine_at: Time,
     /// The end of the backoff after a failed snapshot. Explicit requests ignore it.
     pub retry_at: Time,
-    /// The pending snapshot requests, each with the index (counted over all lanes) that the snapshot must cover.
+    /// The callers that wait for a snapshot, each with the index in the group's merged log that it must cover.
     pub waiters: Vec<(Index, Callback<()>)>,
     /// The requests to export the group's state whose jobs have not started yet.
     pub pending_exports: Vec<ExportRequest>,
@@ -62,9 +62,9 @@ impl SnapshotState {
             write_state: SnapshotWriteState::Idle,
             outgoing: BTreeMap::new(),
             lagging_members: BTreeMap::new(),
-            log_bytes: 0,
+            log_bytes_since_snapshot: 0,
             is_unreadable: false,
-            idle_sync_at: NEVER,
+            sync_idle_machine_at: NEVER,
             retry_at: Time(0),
             waiters: Vec::new(),
             pending_exports: Vec::new(),
@@ -73,7 +73,7 @@ impl SnapshotState {
     }
 
     pub(crate) fn add_applied_bytes(&mut self, bytes: usize) {
-        self.log_bytes += bytes as u64;
+        self.log_bytes_since_snapshot += bytes as u64;
     }
 
     /// Whether a snapshot is due. The log must reach the last snapshot's size, which bounds write amplification.
@@ -81,20 +81,22 @@ impl SnapshotState {
         let threshold = log_bytes_per_group(context).max(self.stored_snapshot.bytes);
         // Lower the threshold on a full disk, because only a snapshot can free log space.
         let is_disk_full = context.journal.is_disk_full();
-        let least = if is_disk_full { threshold.min(SNAPSHOT_GAP_BYTES_MIN) } else { threshold };
-        self.is_unreadable || self.log_bytes >= least || context.now >= self.idle_sync_at
+        let least = if is_disk_full { threshold.min(SNAPSHOT_LOG_GROWTH_MIN) } else { threshold };
+        self.is_unreadable
+            || self.log_bytes_since_snapshot >= least
+            || context.now >= self.sync_idle_machine_at
     }
 
     /// Whether the log has grown far past the size at which a snapshot was due.
     pub(crate) fn is_overdue(&self, context: &Context) -> bool {
-        self.log_bytes > LOG_OVERRUN_BYTES
-            && self.log_bytes - LOG_OVERRUN_BYTES > log_bytes_per_group(context)
+        let excess = self.log_bytes_since_snapshot.saturating_sub(LOG_GROWTH_DURING_SYNC_BYTES);
+        excess > 0 && excess > log_bytes_per_group(context)
     }
 
     pub(crate) fn deadline(&self, context: &Context) -> Time {
         let own = match &self.write_state {
             SnapshotWriteState::Idle if self.is_due(context) => self.retry_at,
-            SnapshotWriteState::Idle => self.idle_sync_at,
+            SnapshotWriteState::Idle => self.sync_idle_machine_at,
             SnapshotWriteState::Fetching(fetching) => fetching.deadline(),
             _ => NEVER,
         };
@@ -105,7 +107,7 @@ impl SnapshotState {
     pub(crate) fn close(mut self, reason: &Reason) {
         self.fail_waiters(reason);
         for export in self.pending_exports {
-            (export.done)(Err(Error::Rejected(reason.clone())));
+            (export.on_done)(Err(Error::Rejected(reason.clone())));
         }
     }
 
@@ -118,5 +120,5 @@ impl SnapshotState {
 
 pub(crate) fn log_bytes_per_group(context: &Context) -> u64 {
     let share = context.config.log_bytes / context.group_count.max(1) as u64;
-    share.max(SNAPSHOT_GAP_BYTES_MIN.min(context.config.log_bytes)).max(1)
+    share.max(SNAPSHOT_LOG_GROWTH_MIN.min(context.config.log_bytes)).max(1)
 }

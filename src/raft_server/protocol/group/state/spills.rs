@@ -1,4 +1,4 @@
-//! A lane's entries that have left memory, and that a follower still needs.
+//! Raft log entries that were moved from memory to storage (spilled), because a lagging follower still needs them.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -10,7 +10,7 @@ use crate::parts::Spill;
 
 #[derive(Default)]
 pub(crate) struct SpilledEntries {
-    /// The spilled ranges of entries, oldest first.
+    /// The ranges of log entries that were moved from memory to disk, oldest first.
     pub stored_ranges: VecDeque<(SpilledRange, Rc<dyn Spill>)>,
     /// The entries that a background job is moving to disk. They are still in memory.
     pub range_in_flight: Option<SpilledRange>,

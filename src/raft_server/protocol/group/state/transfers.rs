@@ -3,7 +3,7 @@
 use sunstar_base::{Index, NodeId, Time};
 use sunstar_merge::Cut;
 
-use crate::protocol::jobs::Pipe;
+use crate::protocol::jobs::SnapshotChunkPipe;
 
 /// The number of election timeouts without a message from the peer, after which a transfer is abandoned.
 pub(crate) const IDLE_ELECTION_TIMEOUTS_MAX: u64 = 10;
@@ -14,29 +14,30 @@ pub(crate) struct IncomingSnapshot {
     /// The sequence number of the next chunk.
     pub next_chunk: u64,
     pub is_complete: bool,
-    /// The snapshot's last index, counted over all lanes. Taken from the leader's offer until the header arrives.
+    /// The snapshot's last index in the merged order of the group's Raft logs. Until the snapshot's header arrives,
+    /// this is the index that the leader announced.
     pub merged_index: Index,
     /// The queue of chunks for the job that stores the snapshot. The job starts once the header has arrived.
-    pub chunk_pipe: Option<Pipe>,
-    /// When the outstanding chunk was first requested or last reported pending. `None` without a request.
+    pub chunk_pipe: Option<SnapshotChunkPipe>,
+    /// When the awaited chunk was first requested, or the sender last said it is not ready. `None` if none is awaited.
     pub silent_since: Option<Time>,
     /// When the outstanding chunk request is retried.
     pub retry_at: Time,
-    /// When to next report the snapshot download's progress to the lanes' leaders, so that they keep their logs.
+    /// When to next report the snapshot download's progress to the group's leaders, so that they delay log compaction.
     pub next_report_at: Time,
 }
 
 pub(crate) struct OutgoingSnapshot {
     pub transfer_id: u64,
-    /// Each lane's last entry covered by the snapshot being sent, or by an older snapshot.
+    /// For each of the group's Raft logs, the last entry that this snapshot (or an older one) includes.
     pub lane_positions: Cut,
-    pub chunk_pipe: Pipe,
+    pub chunk_pipe: SnapshotChunkPipe,
     /// The sending end of the chunk queue, for the job that reads the snapshot. `None` once that job has started.
-    pub job_pipe: Option<Pipe>,
+    pub chunk_sender: Option<SnapshotChunkPipe>,
     /// The number of chunks sent. The last one is kept for retransmission.
     pub chunks_sent: u64,
     pub last_chunk: Vec<u8>,
-    pub is_next_requested: bool,
+    pub is_next_chunk_requested: bool,
     pub expires_at: Time,
 }
 

@@ -10,7 +10,7 @@ fn configuration() -> Configuration {
 }
 
 /// Returns the state of a leader that has requested the hashes at `INDEX`.
-fn with_open_request() -> StateHashes {
+fn leader_awaiting_hashes() -> StateHashes {
     let mut checker = StateHashes::default();
     assert_eq!(checker.poll(TERM, INDEX, &FOLLOWERS), Some((INDEX, FOLLOWERS.to_vec())));
     checker
@@ -31,7 +31,7 @@ fn record_hashes(
 
 #[test]
 fn equal_hashes_report_no_difference() {
-    let mut checker = with_open_request();
+    let mut checker = leader_awaiting_hashes();
     assert_eq!(record_hashes(&mut checker, &[(1, Some(7)), (2, Some(7)), (3, Some(7))]), None);
     assert_eq!((checker.agreed_index(), checker.last_mismatch()), (INDEX, None));
     assert_eq!(checker.poll(TERM, INDEX, &FOLLOWERS), None, "nothing new");
@@ -42,7 +42,7 @@ fn equal_hashes_report_no_difference() {
 #[test]
 fn the_majority_identifies_the_diverged_member() {
     for wrong in 1..=3 {
-        let mut checker = with_open_request();
+        let mut checker = leader_awaiting_hashes();
         let hash = |node| (node, Some(if node == wrong { 8 } else { 7 }));
         let mut results = Vec::new();
         for node in 1..=3 {
@@ -59,12 +59,12 @@ fn the_majority_identifies_the_diverged_member() {
 
 #[test]
 fn without_a_majority_no_member_is_blamed() {
-    let mut checker = with_open_request();
+    let mut checker = leader_awaiting_hashes();
     let result = record_hashes(&mut checker, &[(1, Some(7)), (2, Some(8))]);
     assert_eq!(result, None, "the third may decide it");
     assert_eq!(record_hashes(&mut checker, &[(3, Some(9))]), Some(HashComparison::NoMajority));
 
-    let mut checker = with_open_request();
+    let mut checker = leader_awaiting_hashes();
     let third_is_down = |node| node != NodeId(3);
     let add_hash = |checker: &mut StateHashes, node, hash| {
         checker.add_hash(node, INDEX, Some(hash), &configuration(), third_is_down)
@@ -94,7 +94,7 @@ fn a_learner_is_checked_but_does_not_count_towards_a_majority() {
 
 #[test]
 fn a_quarantined_member_does_not_count() {
-    let mut checker = with_open_request();
+    let mut checker = leader_awaiting_hashes();
     assert_eq!(record_hashes(&mut checker, &[(1, Some(7)), (3, None), (2, Some(7))]), None);
     assert_eq!(checker.agreed_index(), INDEX);
     assert!(checker.has_diverged(NodeId(3)));
@@ -102,7 +102,7 @@ fn a_quarantined_member_does_not_count() {
 
 #[test]
 fn a_hash_request_is_retried_and_then_abandoned() {
-    let mut checker = with_open_request();
+    let mut checker = leader_awaiting_hashes();
     record_hashes(&mut checker, &[(1, Some(7)), (2, Some(7))]);
     for _ in 1..REQUEST_SENDS_MAX {
         let later = INDEX.next();
@@ -116,7 +116,7 @@ fn a_hash_request_is_retried_and_then_abandoned() {
 
 #[test]
 fn answers_for_another_index_are_ignored() {
-    let mut checker = with_open_request();
+    let mut checker = leader_awaiting_hashes();
     let early = checker.add_hash(NodeId(2), Index(39), Some(8), &configuration(), |_| true);
     assert_eq!(early, None);
     assert_eq!(record_hashes(&mut checker, &[(1, Some(7)), (3, Some(7)), (2, Some(7))]), None);

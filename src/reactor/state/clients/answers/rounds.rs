@@ -1,10 +1,10 @@
-//! Answers a round of reads from the state.
+//! Answers a batch of read requests from the state machine.
 //!
-//! Values are looked up at once. A frame with calls is read by a task, which can be suspended.
+//! Plain key lookups run at once. A request with Redis commands runs as a task, which can be suspended.
 
 use sunstar_base::stage::owner_of;
 use sunstar_base::{AlignedBuf, Index, Slot, WallTime, sources};
-use sunstar_kv::{self as kv, Machine, Progress, SuspendedTask};
+use sunstar_kv::{self as kv, Machine, SuspendedTask, TimeSliceResult};
 use sunstar_wire::client::{
     Answer, Operation, OperationKind, Outcome, ReadBatch, ReplyBuilder, Request, Status,
     parse_request,
@@ -17,25 +17,25 @@ use crate::state::clients::reads::ReadRound;
 use crate::state::clients::replies::Replies;
 
 /// A suspended frame of reads.
-pub(crate) struct PausedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
+pub(crate) struct SuspendedRead(SuspendedTask<(ReplyBuilder, ReadResult)>);
 
-/// The result of executing a read frame: see [`Machine::read_at_time`]. The answers are left in a reply builder, where each
-/// `WrongSlot` still carries its slot number instead of the group to redirect to.
+/// The result of executing a batch of reads: see [`Machine::read_at_time`]. The answers themselves are in a reply
+/// builder. There, the slot number in each `WrongSlot` has yet to be replaced by the group to redirect to.
 type ReadResult = Result<(), WallTime>;
 
-pub(crate) enum RoundProgress {
+pub(crate) enum ReadRoundProgress {
     Complete,
-    /// The reply limit of this event-loop turn is reached, and frames remain.
+    /// Some reads are still unanswered, because the limit on replies per event-loop turn was reached.
     Partial,
     /// The next frame read an expired key. It must wait until log time reaches this value, since only the log expires keys.
-    AwaitsExpiry(WallTime),
+    AwaitsKeyExpiry(WallTime),
     /// The next read request ran out of its time slice, and must be resumed later.
-    Suspended(PausedRead),
+    Suspended(SuspendedRead),
 }
 
-impl PausedRead {
+impl SuspendedRead {
     pub(crate) const fn executed_instructions(&self) -> u64 {
-        self.0.call_work_used()
+        self.0.instructions_used()
     }
 
     /// Drops the suspended read without an answer. `machine` stays as it was.
@@ -45,31 +45,32 @@ impl PausedRead {
 }
 
 impl CommandExecutor {
-    /// Answers a round of reads from `machine` at log time `now`; their read index must be applied. With `rest`,
-    /// resumes only the suspended frame.
+    /// Answers a batch of reads from `machine` at log time `now`. Their read index must already be applied. If `rest`
+    /// holds a suspended read, only that request is resumed.
     pub(crate) fn read(
         &mut self,
         machine: &mut Machine,
         locator: SlotLocator<'_>,
         now: WallTime,
-        (round, mut rest): (&mut ReadRound, Option<PausedRead>),
+        (round, mut rest): (&mut ReadRound, Option<SuspendedRead>),
         context: ReplyContext,
         replies: &mut Replies,
-    ) -> RoundProgress {
+    ) -> ReadRoundProgress {
         let is_resumed = rest.is_some();
         while let Some(waiting) = round.waiters.get(round.answered_count) {
             if rest.is_none() && (is_resumed || replies.is_full()) {
-                return RoundProgress::Partial;
+                return ReadRoundProgress::Partial;
             }
-            let frame = frame::scan_trusted(&round.frames[round.answered_bytes..]);
+            let frame =
+                frame::scan_trusted(&round.request_frames[round.answered_requests_end_offset..]);
             let frame = frame.expect("a round holds a frame per waiter");
-            match self.read_frame(machine, &frame, now, rest.take()) {
-                Progress::Done(Ok(())) => {}
-                Progress::Done(Err(due)) => {
+            match self.execute_read_frame(machine, &frame, now, rest.take()) {
+                TimeSliceResult::Done(Ok(())) => {}
+                TimeSliceResult::Done(Err(due)) => {
                     self.builder.clear();
-                    return RoundProgress::AwaitsExpiry(due);
+                    return ReadRoundProgress::AwaitsKeyExpiry(due);
                 }
-                Progress::Suspended(rest) => return RoundProgress::Suspended(rest),
+                TimeSliceResult::Suspended(rest) => return ReadRoundProgress::Suspended(rest),
             }
             self.counters.reads += self.builder.len() as u64;
             self.builder.map_answer_numbers(Status::WrongSlot, |slot| {
@@ -84,23 +85,23 @@ impl CommandExecutor {
             let head = context.reply_head(waiting.request, Outcome::Ok);
             replies.send_values(waiting.origin, &head, &mut self.builder);
             round.answered_count += 1;
-            round.answered_bytes += frame.bytes.len();
+            round.answered_requests_end_offset += frame.bytes.len();
         }
-        RoundProgress::Complete
+        ReadRoundProgress::Complete
     }
 
-    fn read_frame(
+    fn execute_read_frame(
         &mut self,
         machine: &mut Machine,
         frame: &Frame<'_>,
         now: WallTime,
-        rest: Option<PausedRead>,
-    ) -> Progress<ReadResult, PausedRead> {
+        rest: Option<SuspendedRead>,
+    ) -> TimeSliceResult<ReadResult, SuspendedRead> {
         let batch = parse_read_batch(frame);
         if rest.is_none() {
-            self.locality.record_frame(batch.operations(), &mut self.read_hotspots);
+            self.slot_locality_stats.record_frame(batch.operations(), &mut self.read_hotspots);
         }
-        let progress = if let Some(PausedRead(task)) = rest {
+        let progress = if let Some(SuspendedRead(task)) = rest {
             task.resume(machine)
         } else if batch.operations().any(|operation| operation.kind == OperationKind::Call) {
             let bytes = AlignedBuf::copy_of(frame.bytes);
@@ -115,15 +116,15 @@ impl CommandExecutor {
             })
         } else {
             let read = || execute_gets(machine, batch.operations(), &mut self.builder);
-            return Progress::Done(machine.read_at_time(now, read));
+            return TimeSliceResult::Done(machine.read_at_time(now, read));
         };
         match progress {
-            Progress::Done((builder, read)) => {
+            TimeSliceResult::Done((builder, read)) => {
                 self.builder = builder;
                 machine.drain_script_activity(Some(self.builder.notes_mut()));
-                Progress::Done(read)
+                TimeSliceResult::Done(read)
             }
-            Progress::Suspended(task) => Progress::Suspended(PausedRead(task)),
+            TimeSliceResult::Suspended(task) => TimeSliceResult::Suspended(SuspendedRead(task)),
         }
     }
 }
@@ -135,15 +136,15 @@ fn parse_read_batch<'a>(frame: &Frame<'a>) -> ReadBatch<'a> {
     batch
 }
 
-/// Reads a frame's operations in order. Once a reply has not fitted or a script's source is
-/// missing, the rest is not read: the client asks for it again, in order.
+/// Executes a batch of reads in order. Stops at the first whose reply does not fit or whose script source is missing.
+/// The client then resends the remaining reads, which keeps their order.
 fn execute_reads(machine: &Machine, batch: &ReadBatch<'_>, builder: &mut ReplyBuilder) {
     let (applied, ..) = machine.applied();
     let calls = batch.operations().filter(|it| it.kind == OperationKind::Call);
     let (mut ahead, mut fetched) = (calls.filter_map(|it| Some((it.slot()?, it.value))), 0_usize);
     for operation in batch.operations() {
         if fetched == 0 && batch.len() > 1 {
-            fetched = machine.prefetch_calls(&mut ahead);
+            fetched = machine.prefetch_keys_of_calls(&mut ahead);
         }
         fetched = fetched.saturating_sub(1);
         if matches!(builder.last_status(), Some(Status::ReplyFull | Status::ValueTooLarge)) {
@@ -164,7 +165,7 @@ fn answer_call(machine: &Machine, operation: &Operation<'_>, builder: &mut Reply
             builder.push(answer(Status::ReplyFull, sources::MISSING, applied), None);
         }
         Some((kv::Status::WrongSlot, wanted)) => {
-            builder.push(wrong_slot(operation, applied), Some(&wanted));
+            builder.push(wrong_slot_answer(operation, applied), Some(&wanted));
         }
         Some((status, reply)) => {
             let looked_up = machine.take_lookup_counts().to_packed_i64();
@@ -181,15 +182,18 @@ fn execute_gets<'a>(
     builder: &mut ReplyBuilder,
 ) {
     let (applied, ..) = machine.applied();
-    // The client refetches an oversized value, so later reads must be retried too, or they would see an older state.
+    // The client reads an oversized value again later. The reads after it must be retried too, or they would return
+    // older data than that second read.
     let mut is_truncated = false;
-    machine.get_all(operations.clone().map(|operation| operation.key), |value| {
+    machine.read_keys(operations.clone().map(|operation| operation.key), |value| {
         let operation = operations.next().expect("a value for each of them");
         match value {
             _ if is_truncated => builder.push(answer(Status::ReplyFull, 0, applied), None),
             Ok(value) => builder.push(answer(Status::Ok, 0, applied), Some(value)),
-            Err(kv::Status::WrongSlot) => builder
-                .push(wrong_slot(&operation, applied), Some(&machine.locks_for_get(operation.key))),
+            Err(kv::Status::WrongSlot) => builder.push(
+                wrong_slot_answer(&operation, applied),
+                Some(&machine.encode_locks_blocking_get(operation.key)),
+            ),
             Err(status) => {
                 is_truncated = status == kv::Status::ValueTooLarge;
                 builder.push(answer(convert::status_to_wire(status), 0, applied), None);
@@ -198,7 +202,7 @@ fn execute_gets<'a>(
     });
 }
 
-fn wrong_slot(operation: &Operation<'_>, applied: Index) -> Answer {
+fn wrong_slot_answer(operation: &Operation<'_>, applied: Index) -> Answer {
     answer(Status::WrongSlot, operation.slot().map_or(-1, |slot| slot.number().into()), applied)
 }
 

@@ -1,10 +1,10 @@
 //! Tests of the batching delay, with simulated time.
 
-use sunstar_wire::client::LOCAL_BIT;
+use sunstar_wire::client::LOCAL_CONNECTION_ID_BIT;
 
 use super::*;
 
-const HIGH_CPU_WAIT: Micros = Micros(300);
+const LONG_RUN_QUEUE_WAIT: Micros = Micros(300);
 
 /// A request's time, connection and length.
 type Request = (u64, u64, usize);
@@ -19,7 +19,7 @@ fn release_times(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64
     let (mut timer, mut released) = (BatchTimer::default(), Vec::new());
     timer.set_cpu_wait(cpu_wait);
     for (k, &(now, connection, length)) in requests.iter().enumerate() {
-        if let Some(due) = timer.release_at().filter(|due| due.0 < now) {
+        if let Some(due) = timer.hold_requests_until().filter(|due| due.0 < now) {
             assert!(!timer.update_delay(due));
             released.resize(k, due.0);
         }
@@ -29,11 +29,11 @@ fn release_times(cpu_wait: Micros, offset: u64, requests: &[Request]) -> Vec<u64
             released.resize(k + 1, now);
         }
     }
-    released.resize(requests.len(), timer.release_at().unwrap_or_default().0);
+    released.resize(requests.len(), timer.hold_requests_until().unwrap_or_default().0);
     released
 }
 
-fn request_delays(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
+fn batching_delay_per_request(cpu_wait: Micros, requests: &[Request]) -> Vec<u64> {
     let times = release_times(cpu_wait, 0, requests);
     times.iter().zip(requests).map(|(released, it)| released - it.0).collect()
 }
@@ -55,16 +55,18 @@ fn requests_are_not_delayed_when_batching_gains_nothing() {
     let together = workload(5_000, &[1]).iter().flat_map(|&it| [it, (it.0, 2, it.2)]).collect();
     let mut monitored = [1; 100];
     monitored[0] = 2;
+    let local = [LOCAL_CONNECTION_ID_BIT | 1, LOCAL_CONNECTION_ID_BIT | 2];
     for (case, cpu_wait, requests) in [
         ("CPU time to spare", Micros(127), workload(300, &[1, 2])),
-        ("one client", HIGH_CPU_WAIT, workload(300, &[1])),
-        ("one client and a rare one", HIGH_CPU_WAIT, workload(300, &monitored)),
-        ("one gateway", HIGH_CPU_WAIT, workload(300, &[LOCAL_BIT | 1, LOCAL_BIT | 2])),
-        ("far apart", HIGH_CPU_WAIT, workload(2_048, &[1, 2])),
-        ("together anyway", HIGH_CPU_WAIT, together),
-        ("large", HIGH_CPU_WAIT, large),
+        ("one client", LONG_RUN_QUEUE_WAIT, workload(300, &[1])),
+        ("one client and a rare one", LONG_RUN_QUEUE_WAIT, workload(300, &monitored)),
+        ("one gateway", LONG_RUN_QUEUE_WAIT, workload(300, &local)),
+        ("far apart", LONG_RUN_QUEUE_WAIT, workload(2_048, &[1, 2])),
+        ("together anyway", LONG_RUN_QUEUE_WAIT, together),
+        ("large", LONG_RUN_QUEUE_WAIT, large),
     ] {
-        assert!(request_delays(cpu_wait, &requests).iter().all(|&wait| wait == 0), "{case}");
+        let waits = batching_delay_per_request(cpu_wait, &requests);
+        assert!(waits.iter().all(|&wait| wait == 0), "{case}");
     }
 }
 
@@ -72,16 +74,16 @@ fn requests_are_not_delayed_when_batching_gains_nothing() {
 fn a_client_that_is_left_alone_soon_stops_waiting() {
     let mut requests = workload(300, &[1, 2]);
     requests.extend(workload(3_000, &[1]).iter().map(|it| (300_000 + it.0, it.1, it.2)));
-    let waits = request_delays(HIGH_CPU_WAIT, &requests);
+    let waits = batching_delay_per_request(LONG_RUN_QUEUE_WAIT, &requests);
     assert!(waits[1_000] > 0);
-    assert!(waits[1_001 + usize::from(BATCHING_SCORE_MIN)..].iter().all(|&wait| wait == 0));
+    assert!(waits[1_001 + usize::from(BATCHING_START_SCORE_MIN)..].iter().all(|&wait| wait == 0));
 }
 
 #[test]
 fn a_large_request_releases_the_delayed_ones() {
     let mut requests = workload(300, &[1, 2]);
     requests.push((300_001, 3, BATCH_BYTES_MAX));
-    assert_eq!(release_times(HIGH_CPU_WAIT, 0, &requests)[999..], [300_001; 2]);
+    assert_eq!(release_times(LONG_RUN_QUEUE_WAIT, 0, &requests)[999..], [300_001; 2]);
 }
 
 #[test]
@@ -94,7 +96,7 @@ fn whatever_clients_do_no_request_waits_for_more_than_a_period() {
             (now, random.u64(..4), random.usize(..500))
         };
         let requests: Vec<_> = (0..1_000).map(request).collect();
-        let longest = request_delays(Micros(u64::MAX), &requests).into_iter().max();
+        let longest = batching_delay_per_request(Micros(u64::MAX), &requests).into_iter().max();
         let is_bounded = longest.is_some_and(|it| it > 0 && it <= BATCH_PERIOD_MAX.0);
         assert!(is_bounded, "seed {seed}: {longest:?}");
     }

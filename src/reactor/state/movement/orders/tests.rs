@@ -21,7 +21,7 @@ impl TestGroup {
         let served: SlotSet = (0..10).map(slot).collect();
         let map = initial_map(1, 2);
         let mut machine = Machine::new(GROUP, &served);
-        let slots = GroupSlots::converged_at(1);
+        let slots = GroupSlots::fully_migrated_at_epoch(1);
         machine.set_host_metadata(slots.encode());
         Self { machine, slots, map }
     }
@@ -35,13 +35,14 @@ impl TestGroup {
         let frame = scan_trusted(&frame).expect("of our own making");
         let Self { machine, slots, map } = self;
         let shard_master = &mut MasterState::default();
-        ApplyTarget { group: GROUP, machine, slots, shard_master, map }.apply_control_frame(&frame);
+        ReplicatedGroupState { group: GROUP, machine, slots, shard_master, map }
+            .apply_control_frame(&frame);
         let mut read = GroupSlots::load(&self.machine).expect("of our own making");
-        read.copy_change_count(&self.slots);
+        read.copy_change_count_from(&self.slots);
         assert_eq!(read, self.slots, "what is kept and what is worked with are the same");
         let changed = self.machine.state_hash() != before.0;
         let mut after = self.slots.clone();
-        after.copy_change_count(&before.1);
+        after.copy_change_count_from(&before.1);
         assert!(changed || after == before.1);
         changed
     }
@@ -51,7 +52,7 @@ impl TestGroup {
     }
 }
 
-fn slot_run(first: u16, last: u16, group: GroupId) -> SlotRun {
+fn slot_range(first: u16, last: u16, group: GroupId) -> SlotRun {
     SlotRun { first, last, group }
 }
 
@@ -60,14 +61,15 @@ fn begin_epoch(epoch: u64, gained_slots: Vec<SlotRun>, lost_slots: Vec<SlotRun>)
 }
 
 #[test]
-fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
+fn an_epoch_begins_only_after_the_previous_one_is_complete() {
     let mut host = TestGroup::new();
     for epoch in [0, 1, 3, u64::MAX] {
         assert!(!host.apply(&begin_epoch(epoch, vec![], vec![])), "{epoch}");
     }
     assert!(host.apply(&begin_epoch(2, vec![], vec![])));
     assert!(!host.apply(&begin_epoch(2, vec![], vec![])), "again");
-    let (gained, lost) = (vec![slot_run(20, 21, OTHER_GROUP)], vec![slot_run(3, 3, OTHER_GROUP)]);
+    let (gained, lost) =
+        (vec![slot_range(20, 21, OTHER_GROUP)], vec![slot_range(3, 3, OTHER_GROUP)]);
     assert!(host.apply(&begin_epoch(3, gained, lost)));
     assert!(!host.apply(&begin_epoch(4, vec![], vec![])), "there is more to do");
     assert_eq!(host.slots.arriving_slots().len() + host.slots.leaving_slots().len(), 3);
@@ -80,7 +82,7 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
         source.begin_entry(Index(1), Term(1), WallTime(0));
         source.freeze_slot(slot(number)).expect("served");
         let mut chunks = source.export_slot(slot(number)).expect("frozen").all_chunks(since);
-        let bytes = &chunks.next_piece(100).expect("one at least")[..];
+        let bytes = &chunks.next_chunk(100).expect("one at least")[..];
         assert!(!host.apply(&Order::Piece { epoch: 2, bytes }), "of another epoch");
         assert!(host.apply(&Order::Piece { epoch: 3, bytes }));
         assert!(!host.apply(&Order::Serve { epoch: 2, slot: slot(number), transfer: since }));
@@ -90,7 +92,7 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
     assert!(!host.apply(&Order::Freeze { epoch: 3, slot: slot(4) }), "it does not leave");
     assert!(!host.apply(&Order::Freeze { epoch: 2, slot: slot(3) }));
     assert!(host.apply(&Order::Freeze { epoch: 3, slot: slot(3) }));
-    let SlotState::Frozen { log_index: freeze } = host.state(3) else {
+    let SlotState::Frozen { frozen_at_index: freeze } = host.state(3) else {
         panic!("{:?}", host.state(3))
     };
     let other = Index(freeze.0 + 1);
@@ -104,10 +106,10 @@ fn epochs_come_one_after_the_other_each_when_the_last_is_done() {
 fn an_epoch_that_does_not_fit_changes_nothing() {
     let mut host = TestGroup::new();
     let invalid = [
-        (vec![slot_run(9, 10, OTHER_GROUP)], vec![]),
-        (vec![], vec![slot_run(9, 10, OTHER_GROUP)]),
-        (vec![slot_run(20, 20, OTHER_GROUP)], vec![slot_run(20, 20, OTHER_GROUP)]),
-        (vec![slot_run(20, 20, OTHER_GROUP), slot_run(5, 5, NO_GROUP)], vec![]),
+        (vec![slot_range(9, 10, OTHER_GROUP)], vec![]),
+        (vec![], vec![slot_range(9, 10, OTHER_GROUP)]),
+        (vec![slot_range(20, 20, OTHER_GROUP)], vec![slot_range(20, 20, OTHER_GROUP)]),
+        (vec![slot_range(20, 20, OTHER_GROUP), slot_range(5, 5, NO_GROUP)], vec![]),
     ];
     for (gained, lost) in invalid {
         assert!(!host.apply(&begin_epoch(2, gained, lost)));
@@ -118,7 +120,7 @@ fn an_epoch_that_does_not_fit_changes_nothing() {
 #[test]
 fn a_slot_without_a_former_owner_is_served_at_once() {
     let mut host = TestGroup::new();
-    assert!(host.apply(&begin_epoch(2, vec![slot_run(20, 22, NO_GROUP)], vec![])));
+    assert!(host.apply(&begin_epoch(2, vec![slot_range(20, 22, NO_GROUP)], vec![])));
     assert!((20..=22).all(|number| host.state(number) == SlotState::Served));
     assert!(!host.slots.has_moving_slots());
 }
@@ -137,7 +139,7 @@ fn the_members_epoch_only_increases() {
 fn a_request_for_an_unserved_slot_is_redirected() {
     let mut host = TestGroup::new();
     let (from, to) = (GroupId(7), GroupId(8));
-    host.apply(&begin_epoch(2, vec![slot_run(20, 20, from)], vec![slot_run(3, 3, to)]));
+    host.apply(&begin_epoch(2, vec![slot_range(20, 20, from)], vec![slot_range(3, 3, to)]));
     let redirect =
         |host: &TestGroup, number| host.slots.redirect_target(GROUP, slot(number), &host.map);
     assert_eq!((redirect(&host, 20), redirect(&host, 3)), (from, to));

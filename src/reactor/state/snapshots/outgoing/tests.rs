@@ -20,7 +20,7 @@ fn stream(keys: u64) -> SnapshotStream {
         let operation = Operation::Put { key: &key.to_le_bytes(), value: &value };
         let command = Command { sequence: Sequence(key), operation };
         let mut batch = machine.begin_batch(session, Sequence(key)).expect("open");
-        batch.apply(Position { index: Index(5), position: 0 }, Some(command));
+        batch.apply(Position { index: Index(5), within_entry: 0 }, Some(command));
     }
     let (cluster, node, core) = (ClusterId(1), NodeId(1), CoreId(0));
     let identity = wal::LogOwner { cluster, node, incarnation: Incarnation(1), core };
@@ -45,7 +45,7 @@ fn send_chunks(outgoing: &mut OutgoingSnapshots) -> Vec<(u64, u64, bool)> {
 }
 
 fn ack(outgoing: &mut OutgoingSnapshots, next_offset: u64, now: Time) -> TransferProgress {
-    outgoing.handle_ack(now, FOLLOWER, ChunkAck { transfer: 1, next_offset, failed: false })
+    outgoing.handle_ack(now, FOLLOWER, ChunkAck { transfer_id: 1, next_offset, failed: false })
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn pieces_follow_each_other_within_the_window_to_the_end() {
         }
         let transfer = &outgoing.in_flight[&FOLLOWER];
         let in_flight = next - transfer.acked_offset();
-        assert!(in_flight < WINDOW_BYTES.end() + 2 * CHUNK_BYTES as u64, "{in_flight}");
+        assert!(in_flight < SEND_WINDOW_BYTES.end() + 2 * CHUNK_BYTES as u64, "{in_flight}");
         if ack(&mut outgoing, next, Time(1)) == TransferProgress::Finished {
             break;
         }
@@ -112,9 +112,9 @@ fn a_transfer_fails_if_the_follower_loses_its_chunks() {
 fn acknowledgements_of_other_transfers_are_ignored() {
     let mut outgoing = with_transfer(1);
     send_chunks(&mut outgoing);
-    let failed = ChunkAck { transfer: 9, next_offset: 0, failed: true };
+    let failed = ChunkAck { transfer_id: 9, next_offset: 0, failed: true };
     assert_eq!(outgoing.handle_ack(Time(1), FOLLOWER, failed), TransferProgress::Continues);
-    let more_than_there_is = ChunkAck { transfer: 1, next_offset: u64::MAX, failed: false };
+    let more_than_there_is = ChunkAck { transfer_id: 1, next_offset: u64::MAX, failed: false };
     let progress = outgoing.handle_ack(Time(1), FOLLOWER, more_than_there_is);
     assert_eq!(progress, TransferProgress::Continues);
     assert!(outgoing.contains(GROUP, NodeId(2)));
@@ -173,10 +173,10 @@ fn held_state_is_bounded_except_for_a_single_transfer() {
     assert!(outgoing.is_full(bytes_max - frozen + 1, max));
 }
 
-fn sent_in_a_turn(outgoing: &mut OutgoingSnapshots, peers: &mut Peers) -> usize {
+fn bytes_sent_in_one_turn(outgoing: &mut OutgoingSnapshots, peers: &mut Peers) -> usize {
     outgoing.send(Time(0), peers);
     let mut effects = crate::Effects::default();
-    peers.drain_into(&mut effects);
+    peers.drain_into_effects(&mut effects);
     effects.peer_sends.iter().map(|send| send.bytes.len()).sum()
 }
 
@@ -189,11 +189,11 @@ fn chunks_are_sent_round_robin_until_the_window_is_full() {
     for &group in &groups {
         outgoing.start(Time(0), (group, NodeId(2)), u64::from(group.0), TERM, stream(12), TIMEOUT);
     }
-    let widest = *WINDOW_BYTES.end();
-    outgoing.windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));
+    let widest = *SEND_WINDOW_BYTES.end();
+    outgoing.link_windows.insert(NodeId(2), Window::new(widest..=widest, TIMEOUT));
     let (mut turns, mut bytes) = (0, 0);
     loop {
-        let sent = sent_in_a_turn(&mut outgoing, &mut peers);
+        let sent = bytes_sent_in_one_turn(&mut outgoing, &mut peers);
         assert!(sent <= 2 * CHUNK_BYTES + (4 << 10), "{sent} bytes in one turn");
         (turns, bytes) = (turns + 1, bytes + sent);
         if outgoing.deadline() != Some(Time(0)) {
@@ -201,10 +201,10 @@ fn chunks_are_sent_round_robin_until_the_window_is_full() {
         }
     }
     assert!(turns >= 4, "{turns} turns for {bytes} bytes");
-    let window = usize::try_from(*WINDOW_BYTES.end()).expect("a moderate number");
+    let window = usize::try_from(*SEND_WINDOW_BYTES.end()).expect("a moderate number");
     let most = window + (groups.len() + 1) * CHUNK_BYTES;
     assert!(bytes > window && bytes < most, "{bytes} bytes on their way");
-    let has_some = |group: &GroupId| outgoing.in_flight[&(*group, NodeId(2))].produced_bytes > 0;
+    let has_some = |group: &GroupId| outgoing.in_flight[&(*group, NodeId(2))].next_chunk_offset > 0;
     assert!(groups.iter().all(has_some), "all have their turn");
 }
 
@@ -213,6 +213,6 @@ fn an_ended_transfer_returns_its_stream_for_freeing() {
     let mut outgoing = with_transfer(12);
     send_chunks(&mut outgoing);
     outgoing.end_stale_transfers(GROUP, None);
-    assert_eq!(outgoing.take_ended().len(), 1);
-    assert_eq!(outgoing.take_ended().len(), 0);
+    assert_eq!(outgoing.take_ended_streams().len(), 1);
+    assert_eq!(outgoing.take_ended_streams().len(), 0);
 }

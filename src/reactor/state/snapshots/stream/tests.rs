@@ -22,7 +22,7 @@ fn log_owner() -> wal::LogOwner {
 
 /// Returns the encoded slot state of a group in its first epoch.
 fn encoded_slot_state() -> Bytes {
-    GroupSlots::converged_at(1).encode()
+    GroupSlots::fully_migrated_at_epoch(1).encode()
 }
 
 /// Builds a state with three keys in two slots, a session with three results, an idle session, and slot metadata.
@@ -38,9 +38,9 @@ fn sample_machine(version: ClusterVersion) -> Machine {
         Operation::Increment { key: b"{a}two", delta: -5 },
         Operation::Append { key: b"b", value: b"" },
     ];
-    for (position, operation) in (0..).zip(operations) {
-        let sequence = Sequence(3 + 2 * u64::from(position));
-        let at = Position { index: Index(0x42), position };
+    for (within_entry, operation) in (0..).zip(operations) {
+        let sequence = Sequence(3 + 2 * u64::from(within_entry));
+        let at = Position { index: Index(0x42), within_entry };
         batch.apply(at, Some(Command { sequence, operation }));
     }
     machine.set_host_metadata(encoded_slot_state());
@@ -89,6 +89,6 @@ fn check_example(version: ClusterVersion, file: &ExpectFile, example: &str) {
 
 #[test]
 fn a_load_error_prints_its_reason() {
-    let error = LoadError::Metadata(GroupId(1), "it is truncated".to_owned());
+    let error = LoadError::InvalidMetadata(GroupId(1), "it is truncated".to_owned());
     assert_eq!(error.to_string(), "it is truncated");
 }

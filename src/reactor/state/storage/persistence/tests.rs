@@ -15,18 +15,18 @@ struct TestLog {
 
 impl TestLog {
     /// Creates a log that has just written a follower's entry, at time 1,000.
-    fn after_follower_write() -> Self {
+    fn with_follower_entry_written() -> Self {
         let owner = wal::LogOwner::default();
         let log = wal::Log::new(wal::LogConfig { owner, segment_bytes: 1 << 20, seed: 1 });
         let mut bench =
             Self { persistence: Persistence::new(log, 4), last_indices: Default::default() };
         bench.run_turn(0);
-        bench.stage(FOLLOWED_GROUP, StagingRole::Follower(Time(1_000)));
+        bench.stage_next_entry(FOLLOWED_GROUP, StagingRole::Follower(Time(1_000)));
         assert_eq!(bench.run_turn(1_000), [FOLLOWED_GROUP]);
         bench
     }
 
-    fn stage(&mut self, group: GroupId, role: StagingRole) {
+    fn stage_next_entry(&mut self, group: GroupId, role: StagingRole) {
         let index = &mut self.last_indices[group.0 as usize];
         *index = index.next();
         let (term, timestamp, kind) = (Term(1), WallTime(index.0), raft::EntryKind::Command);
@@ -40,7 +40,7 @@ impl TestLog {
     fn run_turn(&mut self, now: u64) -> Vec<GroupId> {
         let mut effects = Effects::default();
         self.persistence.issue_writes(Time(now), &mut effects);
-        for PrepareSegment { segment } in effects.prepare_segments {
+        for CreateSegment { segment } in effects.segments_to_create {
             self.persistence.segment_ready(segment);
         }
         let releases =
@@ -55,33 +55,33 @@ impl TestLog {
 
 #[test]
 fn leader_entries_share_the_write_of_a_follower_entry() {
-    let mut bench = TestLog::after_follower_write();
+    let mut bench = TestLog::with_follower_entry_written();
     let (before, ..) = bench.persistence.write_stats();
     for now in [1_100, 1_200] {
         assert!(bench.persistence.can_write());
-        bench.stage(LED_GROUP, StagingRole::LeaderWithQuorum);
+        bench.stage_next_entry(LED_GROUP, StagingRole::LeaderWithFollowerQuorum);
         assert_eq!(bench.run_turn(now), []);
     }
-    bench.stage(FOLLOWED_GROUP, StagingRole::Follower(Time(1_300)));
+    bench.stage_next_entry(FOLLOWED_GROUP, StagingRole::Follower(Time(1_300)));
     assert_eq!(bench.run_turn(1_300), [LED_GROUP, LED_GROUP, FOLLOWED_GROUP]);
     assert_eq!(bench.persistence.write_stats().0, before + 1);
     assert_eq!(bench.persistence.write_due(), None);
 }
 
 #[test]
-fn a_leader_entry_is_written_alone_after_the_delay() {
-    let mut bench = TestLog::after_follower_write();
-    bench.stage(LED_GROUP, StagingRole::LeaderWithQuorum);
+fn a_delayed_leader_entry_is_written_even_if_no_follower_entry_joins_it() {
+    let mut bench = TestLog::with_follower_entry_written();
+    bench.stage_next_entry(LED_GROUP, StagingRole::LeaderWithFollowerQuorum);
     assert_eq!(bench.run_turn(1_999), []);
     assert_eq!(bench.persistence.deadline(), Some(Time(2_000)));
     assert_eq!(bench.run_turn(2_000), [LED_GROUP]);
-    bench.stage(LED_GROUP, StagingRole::LeaderWithQuorum);
+    bench.stage_next_entry(LED_GROUP, StagingRole::LeaderWithFollowerQuorum);
     assert_eq!(bench.run_turn(2_001), [LED_GROUP]);
 }
 
 #[test]
 fn an_entry_needed_for_the_majority_is_not_delayed() {
-    let mut bench = TestLog::after_follower_write();
-    bench.stage(LED_GROUP, StagingRole::Other);
+    let mut bench = TestLog::with_follower_entry_written();
+    bench.stage_next_entry(LED_GROUP, StagingRole::Other);
     assert_eq!(bench.run_turn(1_001), [LED_GROUP]);
 }

@@ -2,7 +2,7 @@
 //!
 //! The subscription comes before the scan, and a key is read after each of its events. So a key is equal on both sides
 //! unless an event of it is still in flight. Whenever events may have been lost, everything is copied again: after a
-//! broken connection, and when the [`EventCoverage`] changes. If events are not known to be complete, everything is copied
+//! broken connection, and when the [`MissedEventDetector`] changes. If events are not known to be complete, everything is copied
 //! again at the switchover. So is any single database, unless `FlushDetector` proves that it was not flushed.
 
 use std::sync::atomic::Ordering;
@@ -11,16 +11,16 @@ use std::time::Duration;
 use sunstar_client::Reply;
 use sunstar_rdb::{Item, Record, Value};
 
-use super::{BATCH_INTERVAL, Follower, FollowerEvent, ImportPass, ImportPhase};
+use super::{BATCH_INTERVAL, CheckOrWriteMode, Follower, FollowerEvent, ImportPhase};
 use crate::libraries::Libraries;
 use crate::live::changes::{KeyState, PendingChanges};
 use crate::live::connection::{Connection, IDLE_TIMEOUT, into_strings};
-use crate::live::cutover::{CaughtUpPhase, CutoverMonitor};
+use crate::live::cutover::{CutoverMonitor, PhaseOnceCaughtUp};
 use crate::live::error::{LiveError, LiveResult, is_command_denied};
 use crate::live::error_code::ErrorCode;
 use crate::live::fetch::KeyFetcher;
 use crate::live::flush_detector::FlushDetector;
-use crate::live::notifications::{EventCoverage, Notification, Subscription};
+use crate::live::notifications::{MissedEventDetector, Notification, Subscription};
 use crate::live::topology::{Role, info_field};
 use crate::skipped::{SkipOrigin, SkipReason, SkippedItem};
 
@@ -33,18 +33,18 @@ const DATABASES_MAX: u64 = 1 << 10;
 
 struct ScanState {
     fetcher: KeyFetcher,
-    subscription: Option<Subscription>,
-    changes: PendingChanges,
+    keyspace_subscription: Option<Subscription>,
+    pending_changes: PendingChanges,
     flush_detector: FlushDetector,
 }
 
 /// Tracks the import's phase, and whether keyspace events may have been missed, since the last full copy began.
 struct FullCopyState {
-    lowest_phase: CaughtUpPhase,
+    lowest_phase: PhaseOnceCaughtUp,
     /// The phase that the import reached the last time that it caught up with the source.
-    last_phase: CaughtUpPhase,
-    /// The source's latest notification settings and command counts, which show whether a write may lack an event.
-    event_coverage: EventCoverage,
+    phase_at_last_catch_up: PhaseOnceCaughtUp,
+    /// The source's notification settings and command counts, used to detect writes that emitted no keyspace event.
+    missed_event_detector: MissedEventDetector,
     /// Whether a write to the source may have emitted no keyspace event.
     may_have_missed_writes: bool,
 }
@@ -52,69 +52,72 @@ struct FullCopyState {
 impl Follower<'_> {
     #[expect(clippy::disallowed_methods, reason = "a pause between rounds")]
     pub(super) fn import_by_scan(&mut self, cutover: &mut CutoverMonitor) -> LiveResult<()> {
-        let (fetcher, changes) =
-            (self.open_fetcher()?, PendingChanges::new(self.job.filter.databases));
+        let (fetcher, pending_changes) =
+            (self.open_fetcher()?, PendingChanges::new(self.import_job.filter.database_filter));
         let flush_detector = FlushDetector::default();
-        let mut scan = ScanState { fetcher, subscription: None, changes, flush_detector };
-        if self.job.options.dry_run {
-            self.read_all_databases(&mut scan, ImportPass::Checking)?;
+        let mut scan =
+            ScanState { fetcher, keyspace_subscription: None, pending_changes, flush_detector };
+        if self.import_job.options.dry_run {
+            self.read_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
             self.enter_phase(ImportPhase::Finished);
             return Ok(());
         }
-        if !self.job.may_write.load(Ordering::Relaxed) {
-            self.read_all_databases(&mut scan, ImportPass::Checking)?;
+        if !self.import_job.may_write.load(Ordering::Relaxed) {
+            self.read_all_databases(&mut scan, CheckOrWriteMode::Checking)?;
             self.await_write_approval(|_| {})?;
         }
-        scan.subscription = Subscription::open(&self.shard.primary)?;
+        scan.keyspace_subscription = Subscription::open(&self.shard.primary)?;
         let mut copied: Option<FullCopyState> = None;
-        for round in (0..).take_while(|_| !self.job.should_stop.load(Ordering::Relaxed)) {
-            let goal = self.caught_up_phase(cutover, &mut scan.fetcher.source)?;
+        for round in (0..).take_while(|_| !self.import_job.should_stop.load(Ordering::Relaxed)) {
+            let goal = self.phase_once_caught_up(cutover, &mut scan.fetcher.source)?;
             self.verify_source(&mut scan.fetcher.source)?;
-            let event_coverage = EventCoverage::sample(&mut scan.fetcher.source)?;
-            let gap = self.event_gap_reason(&scan, &event_coverage);
-            copied.take_if(|copied| event_coverage.has_missed_write_since(&copied.event_coverage));
+            let detector = MissedEventDetector::query_from_source(&mut scan.fetcher.source)?;
+            let gap = self.missed_events_reason(&scan, &detector);
+            copied.take_if(|copied| detector.has_missed_write_since(&copied.missed_event_detector));
             let reached = copied.as_mut().and_then(|copied| {
                 if !copied.may_have_missed_writes
                     && gap.is_none()
-                    && !self.job.options.trust_events
+                    && !self.import_job.options.trust_events
                     && let Some(doubt) =
-                        event_coverage.missed_write_risk_since(&copied.event_coverage)
+                        detector.missed_write_risk_since(&copied.missed_event_detector)
                 {
                     copied.may_have_missed_writes = true;
-                    let warning = Some(doubt.as_str()).filter(|_| goal == CaughtUpPhase::Following);
-                    self.warn_of_event_gap(warning);
+                    let warning =
+                        Some(doubt.as_str()).filter(|_| goal == PhaseOnceCaughtUp::Following);
+                    self.warn_of_missed_events(warning);
                 }
                 copied.lowest_phase = goal.min(copied.lowest_phase);
                 match copied.lowest_phase {
                     _ if gap.is_none() && !copied.may_have_missed_writes => Some(goal),
-                    CaughtUpPhase::Following if goal > CaughtUpPhase::Following => None,
+                    PhaseOnceCaughtUp::Following if goal > PhaseOnceCaughtUp::Following => None,
                     lowest => Some(lowest),
                 }
             });
             let Some((reached, latest)) = reached.zip(copied.as_mut()) else {
-                self.copy_by_scan(&mut scan, gap.filter(|_| goal == CaughtUpPhase::Following))?;
+                self.copy_by_scan(&mut scan, gap.filter(|_| goal == PhaseOnceCaughtUp::Following))?;
                 copied = Some(FullCopyState {
                     lowest_phase: goal,
-                    last_phase: goal,
-                    event_coverage,
+                    phase_at_last_catch_up: goal,
+                    missed_event_detector: detector,
                     may_have_missed_writes: false,
                 });
                 continue;
             };
-            latest.event_coverage = event_coverage;
-            let is_switch = reached > std::mem::replace(&mut latest.last_phase, reached);
+            latest.missed_event_detector = detector;
+            let is_switch =
+                reached > std::mem::replace(&mut latest.phase_at_last_catch_up, reached);
             let is_due = round % ROUNDS_PER_FLUSH_CHECK == 0;
-            if reached > CaughtUpPhase::Following || is_due {
-                self.read_libraries(&mut scan.fetcher.source, SkipOrigin::LaterWrite)?;
+            if reached > PhaseOnceCaughtUp::Following || is_due {
+                self.read_libraries(&mut scan.fetcher.source, SkipOrigin::WriteAfterSnapshot)?;
             }
             let started = self.clock.now();
-            if gap.is_none() && !self.job.options.trust_events && (is_switch || is_due) {
+            if gap.is_none() && !self.import_job.options.trust_events && (is_switch || is_due) {
                 self.sample_keys(&mut scan)?;
                 self.catch_up(&mut scan, reached)?;
                 scan.flush_detector.compare_samples();
             }
             if is_switch {
-                self.recopy_maybe_flushed(&mut scan)?;
+                self.recopy_maybe_flushed_dbs(&mut scan)?;
             }
             self.catch_up(&mut scan, reached)?;
             self.update_phase(reached, started);
@@ -124,18 +127,22 @@ impl Follower<'_> {
     }
 
     /// Returns why keyspace events may miss writes, or `None` if they are complete.
-    fn event_gap_reason(&self, scan: &ScanState, coverage: &EventCoverage) -> Option<&'static str> {
-        let is_trusted = self.job.options.trust_events;
-        match self.job.topology.role {
-            _ if scan.subscription.is_none() => Some("refuses PSUBSCRIBE"),
+    fn missed_events_reason(
+        &self,
+        scan: &ScanState,
+        detector: &MissedEventDetector,
+    ) -> Option<&'static str> {
+        let is_trusted = self.import_job.options.trust_events;
+        match self.import_job.topology.role {
+            _ if scan.keyspace_subscription.is_none() => Some("refuses PSUBSCRIBE"),
             Role::Replica if !is_trusted => {
                 Some("is a replica, which causes no events when it loads a snapshot")
             }
-            _ => coverage.missed_write_risk(is_trusted),
+            _ => detector.missed_write_risk(is_trusted),
         }
     }
 
-    fn warn_of_event_gap(&self, gap: Option<&str>) {
+    fn warn_of_missed_events(&self, gap: Option<&str>) {
         if let Some(gap) = gap {
             eprintln!(
                 "warning: Redis at {} {gap}, so changes may be missed until the switch, which copies all keys again",
@@ -149,26 +156,27 @@ impl Follower<'_> {
             "it is flushed, or drops the import's subscription, before each copy is complete: raise its \
              client-output-buffer-limit for pubsub, and import again with --flush",
         )?;
-        self.warn_of_event_gap(gap);
+        self.warn_of_missed_events(gap);
         eprintln!("Redis at {}: copying all keys with SCAN", self.shard.primary);
-        self.target.clear(&self.shard.slots, self.job.filter.databases.selected())?;
+        self.target.clear(&self.shard.slots, self.import_job.filter.database_filter.selected())?;
         scan.flush_detector = FlushDetector::default();
         self.sample_keys(scan)?;
-        self.read_all_databases(scan, ImportPass::CheckAndWrite)
+        self.read_all_databases(scan, CheckOrWriteMode::CheckAndWrite)
     }
 
     /// Samples each database's keys to detect a flush. Uses the first `SCAN` step, whose keys mostly stay the same.
     fn sample_keys(&self, scan: &mut ScanState) -> LiveResult<()> {
         let all = list_databases(&mut scan.fetcher)?.into_iter();
-        let listing = all.filter_map(|it| self.job.filter.databases.find(it)).map(|database| {
-            scan.fetcher.select_database(database.into())?;
-            Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
-        });
+        let listing =
+            all.filter_map(|it| self.import_job.filter.database_filter.find(it)).map(|database| {
+                scan.fetcher.select_database(database.into())?;
+                Ok((database, scan_step(&mut scan.fetcher.source, b"0")?.1.into_iter().collect()))
+            });
         scan.flush_detector.add_sample(listing.collect::<LiveResult<_>>()?);
         Ok(())
     }
 
-    fn recopy_maybe_flushed(&mut self, scan: &mut ScanState) -> LiveResult<()> {
+    fn recopy_maybe_flushed_dbs(&mut self, scan: &mut ScanState) -> LiveResult<()> {
         let (primary, keys) = (&self.shard.primary, self.status.keys);
         for database in scan.flush_detector.maybe_flushed_dbs.clone() {
             eprintln!(
@@ -176,7 +184,7 @@ impl Follower<'_> {
             );
             self.enter_phase(ImportPhase::Copying);
             self.target.clear(&self.shard.slots, [database])?;
-            self.read_database(scan, database.into(), ImportPass::Writing)?;
+            self.read_database(scan, database.into(), CheckOrWriteMode::Writing)?;
         }
         // Reset the progress counter to its earlier value, because the recopied keys had already been counted.
         self.status.keys = keys;
@@ -184,9 +192,9 @@ impl Follower<'_> {
     }
 
     /// Applies the keyspace events of all writes that the source has executed so far.
-    fn catch_up(&mut self, scan: &mut ScanState, goal: CaughtUpPhase) -> LiveResult<()> {
+    fn catch_up(&mut self, scan: &mut ScanState, goal: PhaseOnceCaughtUp) -> LiveResult<()> {
         self.idle_since = self.clock.now();
-        if let Some(subscription) = &mut scan.subscription {
+        if let Some(subscription) = &mut scan.keyspace_subscription {
             subscription.send_barrier()?;
             while !self.apply_events(scan, BATCH_INTERVAL)? {
                 if self.is_silent_for(IDLE_TIMEOUT) {
@@ -202,38 +210,40 @@ impl Follower<'_> {
 
     /// Applies one batch of keyspace events. Returns whether all events before the last `send_barrier` have been read.
     fn apply_events(&mut self, scan: &mut ScanState, timeout: Duration) -> LiveResult<bool> {
-        let ScanState { fetcher, subscription: Some(subscription), changes, flush_detector } = scan
-        else {
-            return Ok(true);
-        };
+        let ScanState { fetcher, keyspace_subscription, pending_changes, flush_detector } = scan;
+        let Some(subscription) = keyspace_subscription else { return Ok(true) };
         let (started, mut has_barrier) = (self.clock.now(), false);
         while !has_barrier
-            && !changes.is_full()
+            && !pending_changes.is_full()
             && self.clock.now().since(started) < BATCH_INTERVAL.into()
             && let Some(notice) = subscription.next(timeout)?
         {
             self.idle_since = self.clock.now();
             has_barrier = notice == Notification::Barrier;
             if let Notification::Changed { database, key, is_removal } = notice {
-                if let Some(database) = self.job.filter.databases.find(database) {
+                if let Some(database) = self.import_job.filter.database_filter.find(database) {
                     flush_detector.record_event(database, &key);
                 }
-                changes.add_keyspace_event(database, &key, is_removal);
+                pending_changes.add_keyspace_event(database, &key, is_removal);
             }
         }
-        self.status.change_count += changes.key_states.len() as u64;
-        self.apply_changes(changes, fetcher)?;
+        self.status.change_count += pending_changes.key_states.len() as u64;
+        self.apply_changes(pending_changes, fetcher)?;
         Ok(has_barrier)
     }
 
-    fn read_all_databases(&mut self, scan: &mut ScanState, pass: ImportPass) -> LiveResult<()> {
+    fn read_all_databases(
+        &mut self,
+        scan: &mut ScanState,
+        pass: CheckOrWriteMode,
+    ) -> LiveResult<()> {
         self.status.keys = 0;
         self.send_event(FollowerEvent::SnapshotStarted);
         self.enter_phase(pass.phase());
         for database in list_databases(&mut scan.fetcher)? {
             self.read_database(scan, database, pass)?;
         }
-        self.read_libraries(&mut scan.fetcher.source, SkipOrigin::Snapshot(self.shard_index))
+        self.read_libraries(&mut scan.fetcher.source, SkipOrigin::RdbSnapshot(self.shard_index))
     }
 
     /// Scans one database. Applies keyspace events between steps, or they would pile up in the source.
@@ -241,7 +251,7 @@ impl Follower<'_> {
         &mut self,
         scan: &mut ScanState,
         database: u64,
-        pass: ImportPass,
+        pass: CheckOrWriteMode,
     ) -> LiveResult<()> {
         let mut cursor = b"0".to_vec();
         loop {
@@ -263,14 +273,15 @@ impl Follower<'_> {
         fetcher: &mut KeyFetcher,
         database: u64,
         keys: &[Vec<u8>],
-        pass: ImportPass,
+        pass: CheckOrWriteMode,
     ) -> LiveResult<()> {
         let item = |key: &[u8], value, expiry_ms| {
             Item::Key(Record { database, key: Some(key.to_vec()), value, expiry_ms })
         };
-        let imported = self.job.filter.databases.find(database);
-        let is_importable =
-            |key: &[u8]| self.job.filter.key_skip_reason(key).is_none() && self.owns_key(key);
+        let imported = self.import_job.filter.database_filter.find(database);
+        let is_importable = |key: &[u8]| {
+            self.import_job.filter.key_skip_reason(key).is_none() && self.owns_key(key)
+        };
         let (wanted, others): (Vec<_>, Vec<_>) =
             keys.iter().map(Vec::as_slice).partition(|it| imported.is_some() && is_importable(it));
         // Unimportable keys are skipped regardless of their values, so the values are not fetched.
@@ -301,7 +312,7 @@ impl Follower<'_> {
                     let reason =
                         SkipReason::BadLibrary("the source refuses FUNCTION LIST".to_owned());
                     let skip = SkippedItem { reason, name: b"*".into() };
-                    self.send_event(FollowerEvent::Skipped(skip, origin));
+                    self.send_event(FollowerEvent::ItemSkipped(skip, origin));
                 }
             }
             reply => return Err(LiveError::bad_reply("FUNCTION", &reply)),

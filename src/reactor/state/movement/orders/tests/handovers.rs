@@ -6,7 +6,7 @@ use super::*;
 
 /// A message that a group has sent, with its recipient.
 enum SentMessage {
-    Chunk { to: GroupId, epoch: u64, bytes: Vec<u8>, import_id: Index },
+    SlotChunk { to: GroupId, epoch: u64, bytes: Vec<u8>, import_id: Index },
     HandoverReply { to: usize, handover: SlotMove, verdict: HandoverStatus },
 }
 
@@ -15,8 +15,8 @@ struct Model {
     /// The slot's owner in each epoch, from 0.
     owners: Vec<usize>,
     messages: Vec<SentMessage>,
-    thaw_count: u32,
-    serve_count: u32,
+    unfrozen_slot_count: u32,
+    completed_handover_count: u32,
 }
 
 fn group_id(host: usize) -> GroupId {
@@ -32,18 +32,21 @@ impl Model {
             host.machine.set_host_metadata(host.slots.encode());
             host
         });
-        Self { hosts, owners: vec![0, 0], messages: Vec::new(), thaw_count: 0, serve_count: 0 }
+        let owners = vec![0, 0];
+        let messages = Vec::new();
+        Self { hosts, owners, messages, unfrozen_slot_count: 0, completed_handover_count: 0 }
     }
 
-    fn adopt(&mut self, at: usize, epoch: usize) {
+    fn adopt_shard_map_epoch(&mut self, at: usize, epoch: usize) {
         let to = self.owners[epoch];
         let (owned_slots, lost_slots) = if to == at {
-            (vec![slot_run(0, 0, NO_GROUP)], vec![])
+            (vec![slot_range(0, 0, NO_GROUP)], vec![])
         } else {
-            (vec![], vec![slot_run(0, 0, group_id(to))])
+            (vec![], vec![slot_range(0, 0, group_id(to))])
         };
         let epoch = epoch as u64;
-        self.hosts[at].apply(&Order::Adopt { epoch, created_epoch: 1, owned_slots, lost_slots });
+        let adopt = Order::Adopt { epoch, group_creation_epoch: 1, owned_slots, lost_slots };
+        self.hosts[at].apply(&adopt);
     }
 
     /// Freezes the slot if it is leaving, exports it, and asks whether the destination has taken it over.
@@ -60,35 +63,37 @@ impl Model {
         if let SlotState::Arriving(arrival) = destination.state(0) {
             let mut chunks =
                 source.machine.export_slot(slot(0)).expect("frozen").all_chunks(arrival.id);
-            let bytes = chunks.next_piece(100).expect("one at least");
+            let bytes = chunks.next_chunk(100).expect("one at least");
             let SlotMove { group: to, epoch } = handover;
-            self.messages.push(SentMessage::Chunk { to, epoch, bytes, import_id: arrival.id });
+            self.messages.push(SentMessage::SlotChunk { to, epoch, bytes, import_id: arrival.id });
         }
     }
 
     fn deliver(&mut self, nth: usize) {
         let slot = slot(0);
         match self.messages[nth] {
-            SentMessage::Chunk { to, epoch, ref bytes, import_id } => {
+            SentMessage::SlotChunk { to, epoch, ref bytes, import_id } => {
                 let destination = &mut self.hosts[to.0 as usize - 1];
                 if destination.apply(&Order::Piece { epoch, bytes }) {
                     let serve = Order::Serve { epoch, slot, transfer: import_id };
-                    self.serve_count += u32::from(destination.apply(&serve));
+                    self.completed_handover_count += u32::from(destination.apply(&serve));
                 }
             }
             SentMessage::HandoverReply { to, handover: of, verdict } => {
                 let source = &mut self.hosts[to];
-                let SlotState::Frozen { log_index: freeze_index } = source.state(0) else { return };
+                let SlotState::Frozen { frozen_at_index: freeze_index } = source.state(0) else {
+                    return;
+                };
                 match verdict {
                     _ if source.slots.outgoing_move_of(slot) != Some(of) => {}
-                    HandoverStatus::Taken => {
+                    HandoverStatus::TakenByDestination => {
                         assert!(source.apply(&Order::Drop { epoch: of.epoch, slot, freeze_index }));
                     }
-                    HandoverStatus::Refused => {
-                        self.thaw_count +=
+                    HandoverStatus::RefusedByDestination => {
+                        self.unfrozen_slot_count +=
                             u32::from(source.apply(&Order::Thaw { slot, freeze_index }));
                     }
-                    HandoverStatus::Fetching | HandoverStatus::EpochNotReached => {}
+                    HandoverStatus::Fetching | HandoverStatus::DestinationMapBehind => {}
                 }
             }
         }
@@ -108,7 +113,7 @@ fn a_slot_is_neither_served_twice_nor_lost_whichever_epochs_groups_skip() {
             let (at, epochs, sent) = (random.usize(..3), model.owners.len(), model.messages.len());
             match random.u32(..12) {
                 0 => model.owners.push(at),
-                1..5 => model.adopt(at, random.usize(epochs - 2..epochs)),
+                1..5 => model.adopt_shard_map_epoch(at, random.usize(epochs - 2..epochs)),
                 5..8 if sent > 0 => model.deliver(random.usize(sent.saturating_sub(5)..sent)),
                 8 if sent > 0 => model.deliver(random.usize(..sent)),
                 _ => model.export_slot(at),
@@ -118,13 +123,14 @@ fn a_slot_is_neither_served_twice_nor_lost_whichever_epochs_groups_skip() {
         let newest = model.owners.len() - 1;
         for at in (0..3).cycle().take(24) {
             let sent = model.messages.len();
-            model.adopt(at, newest);
+            model.adopt_shard_map_epoch(at, newest);
             model.export_slot(at);
             (sent..model.messages.len()).for_each(|nth| model.deliver(nth));
         }
         assert_eq!(model.serving_hosts(), [model.owners[newest]], "seed {seed}");
         assert!(model.hosts.iter().all(|host| !host.slots.has_moving_slots()), "seed {seed}");
-        (thawed, served) = (thawed + model.thaw_count, served + model.serve_count);
+        (thawed, served) =
+            (thawed + model.unfrozen_slot_count, served + model.completed_handover_count);
     }
     assert!(thawed > 100 && served > 100, "{thawed} thawed, {served} served");
 }
